@@ -1,7 +1,6 @@
 //! Formats the evidence of a death as a text timeline.
 
-use std::time::Duration;
-
+use coterie_common::net::observer::Circumstances;
 use coterie_common::wire::message::{Cause, Evidence, Stages};
 use coterie_common::{Finding, Timestamp};
 
@@ -122,19 +121,24 @@ pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
     [title].into_iter().chain(steps.into_iter().map(line)).collect()
 }
 
-/// Returns the lines that follow the timeline: the member's pause tolerance, and the advice for a death without a
-/// report.
-pub(crate) fn remarks(evidence: &Evidence, tolerance: Option<Duration>) -> Vec<String> {
+/// Returns the lines that follow the timeline: the member's pause tolerance, the proof of its exit, and the advice
+/// for a death without a report.
+pub(crate) fn remarks(
+    evidence: &Evidence,
+    Circumstances { pause_tolerance, witness }: Circumstances,
+) -> Vec<String> {
     let is_silent =
         evidence.seeds.iter().all(|seed| seed.finding == Finding::Silent) && !evidence.cause.is_break();
-    let tolerance = tolerance.map(|time| {
+    let tolerance = pause_tolerance.map(|time| {
         let effect = if is_silent { "" } else { ", which covers only silence, and not a crash" };
         format!("it had a pause tolerance of {time:?}{effect}")
     });
-    let unreported = evidence.reporter.is_none().then(|| {
+    let proof =
+        witness.map(|it| format!("its exit was proved by {it}, so the seeds did not wait for its lease"));
+    let unreported = (evidence.reporter.is_none() && proof.is_none()).then(|| {
         format!("no neighbour reported it; if it was still running, check for a firewall between the seeds and {}", evidence.dead.address)
     });
-    tolerance.into_iter().chain(unreported).collect()
+    tolerance.into_iter().chain(proof).chain(unreported).collect()
 }
 
 #[cfg(test)]

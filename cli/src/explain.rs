@@ -126,10 +126,10 @@ async fn explain_death(seed: AnySeed, selector: DeathSelector, format: DeathForm
         };
         let evidence = session.request(SessionMessage::EvidenceRequest(tombstone.id), is_evidence).await?;
         let evidence = evidence.ok_or_else(|| unknown(&session))?;
-        let tolerance = session.pause_tolerances(Some(tombstone.id)).await?.remove(&tombstone.id);
-        Ok((evidence, tolerance, session.status().await?, roster.into_inner()))
+        let circumstances = session.circumstances(tombstone.id).await?;
+        Ok((evidence, circumstances, session.status().await?, roster.into_inner()))
     });
-    let (evidence, tolerance, status, roster) = evidence.await?;
+    let (evidence, circumstances, status, roster) = evidence.await?;
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
     }
@@ -137,9 +137,9 @@ async fn explain_death(seed: AnySeed, selector: DeathSelector, format: DeathForm
     let confirmed = query_confirmation_times(&seed.auth()?, &status, members, evidence.dead).await;
     let output = match format {
         DeathFormat::Text => {
-            [timeline(&evidence, &confirmed), remarks(&evidence, tolerance)].concat().join("\n")
+            [timeline(&evidence, &confirmed), remarks(&evidence, circumstances)].concat().join("\n")
         }
-        DeathFormat::Json => serde_json::to_string(&EvidenceJson::new(*evidence, tolerance, confirmed))
+        DeathFormat::Json => serde_json::to_string(&EvidenceJson::new(*evidence, circumstances, confirmed))
             .map_err(Failure::running)?,
         DeathFormat::Perfetto => perfetto(&evidence, &confirmed).to_string(),
         DeathFormat::Shiviz => shiviz(&evidence).join("\n"),

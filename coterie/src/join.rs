@@ -38,6 +38,7 @@ pub fn join(address: impl Into<String>) -> Join {
         core: Config::default(),
         token: None,
         changes_from: ChangeSource::default(),
+        witness: None,
     }
 }
 
@@ -66,6 +67,7 @@ pub struct Join {
     core: Config,
     token: Option<String>,
     changes_from: ChangeSource,
+    witness: Option<PathBuf>,
 }
 
 impl Join {
@@ -110,6 +112,21 @@ impl Join {
     /// [`Error::Usage`].
     pub fn token_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.core.token_file = Some(file.into());
+        self
+    }
+
+    /// Declares that this member's work ends with this process, and names the `--socket` of the host's peer as its witness.
+    ///
+    /// When the kernel proves to that peer that this process has ended, the seeds do not wait for the member's lease. Its
+    /// successors then start within milliseconds. Do not call this if another process may act on this member's lease, such
+    /// as a child that got its deadline, or if this process may be checkpointed and restored.
+    ///
+    /// A missing or restarted peer delays neither the join nor the work. The member reconnects, and has a health warning
+    /// meanwhile. It needs Linux 5.4 and cluster version 8; otherwise a crash costs the lease.
+    pub fn witness(mut self, socket: impl Into<PathBuf>) -> Self {
+        let socket = socket.into();
+        // The application may change its working directory.
+        self.witness = Some(std::path::absolute(&socket).unwrap_or(socket));
         self
     }
 
@@ -234,7 +251,8 @@ impl IntoFuture for Join {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(spawn(async |started| {
             let startup = Startup::begin(self.core.join_timeout);
-            run_member(&startup, self.changes_from, self.prepare(&startup), started).await;
+            run_member(&startup, self.changes_from, self.witness.clone(), self.prepare(&startup), started)
+                .await;
         }))
     }
 }

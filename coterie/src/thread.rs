@@ -63,6 +63,7 @@ pub(crate) async fn spawn<T: Send + 'static>(
 pub(crate) async fn run_member(
     waits: &Startup,
     changes_from: peer::ChangeSource,
+    witness: Option<std::path::PathBuf>,
     prepare: impl Future<Output = Result<(Bound, peer::Options), Error>>,
     mut started: Started<LocalMember>,
 ) {
@@ -87,6 +88,9 @@ pub(crate) async fn run_member(
     // Subscribe before the peer's task first runs, so that no event is missed.
     let mut events = handle.subscribe();
     handle.accept_drains_from(changes_from).await;
+    if let Some(socket) = witness {
+        tokio::spawn(peer::keep_witness(handle.clone(), socket));
+    }
     let feeds = Arc::new(Feeds {
         changes: Feed::new(),
         messages: Feed::new(),

@@ -1,8 +1,10 @@
 //! The interface through which HTTP clients campaign in elections and own shards. Only a peer implements it.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::net::platform::Process;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Number;
@@ -106,14 +108,18 @@ pub enum CandidateError {
 /// The candidates that a peer runs for its HTTP clients. No method may wait for a thread of low priority.
 pub trait CandidateApi: fmt::Debug + Send + Sync {
     /// Starts a candidate, which ends if its client is silent for `ttl` or if the receiver is dropped.
+    ///
+    /// If the client has declared that its work ends with `process`, no successor waits beyond that exit.
     fn start(
         &self,
         target: CandidateTarget,
         ttl: Duration,
+        process: Option<Arc<Process>>,
     ) -> NodeFuture<Result<mpsc::Receiver<CandidateEvent>, CandidateError>>;
 
-    /// Returns for how long the client may act on all that the candidate holds.
-    fn renew(&self, id: &str) -> NodeFuture<Result<Duration, CandidateError>>;
+    /// Returns for how long the client may act on all that the candidate holds. Unless `sender` is the declared
+    /// process, this cancels the declaration.
+    fn renew(&self, id: &str, sender: Option<Arc<Process>>) -> NodeFuture<Result<Duration, CandidateError>>;
 
     /// Gives up `holdings`, on which the client has stopped working. If one of them is not held, it gives up none.
     fn release(&self, id: &str, holdings: Vec<Holding>) -> NodeFuture<Result<(), CandidateError>>;

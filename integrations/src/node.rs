@@ -8,7 +8,7 @@ use bytes::Bytes;
 use coterie_common::access::denials::Denial;
 use coterie_common::health::warnings::Warning;
 use coterie_common::state::record::{Topic, TopicState};
-use coterie_common::wire::message::MemberChange;
+use coterie_common::wire::message::{ClusterId, ExitStatement, MemberChange};
 use coterie_common::{Address, Catalog, EventLine, KnownLeaders, Rejection, Token};
 use tokio::sync::watch;
 
@@ -79,6 +79,16 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
     /// Returns the candidates that a peer runs for HTTP clients, or `None` for a seed.
     fn candidates(&self) -> Option<&dyn CandidateApi> {
         None
+    }
+
+    /// Returns the cluster that has last admitted a peer. Returns `None` for a seed.
+    fn own_cluster(&self) -> Option<ClusterId> {
+        None
+    }
+
+    /// Makes a peer report to the seeds that the process behind `statement` has ended.
+    fn report_exit(&self, _statement: ExitStatement) -> NodeFuture<()> {
+        Box::pin(async {})
     }
 
     /// Checks that a signed token allows reads. Returns `None` for a peer, which does not know the revocations.

@@ -79,6 +79,10 @@ pub struct IntegrationArgs {
     #[arg(help_heading = "HTTP")]
     orders: Option<PathBuf>,
 
+    /// The path of `--socket`, which only a peer has.
+    #[arg(skip)]
+    socket: Option<PathBuf>,
+
     #[command(flatten)]
     dns: DnsArgs,
 
@@ -137,6 +141,12 @@ impl IntegrationArgs {
     /// Returns the options of a program that has only `--http-monitor`.
     pub fn with_monitor(http_monitor: Option<SocketAddr>) -> Self {
         IntegrationArgs { http_monitor, ..Self::default() }
+    }
+
+    /// Adds a peer's `--socket`.
+    #[must_use]
+    pub fn with_socket(self, socket: Option<PathBuf>) -> Self {
+        IntegrationArgs { socket, ..self }
     }
 
     /// Fails if an option needs something that only a peer has.
@@ -222,7 +232,13 @@ impl IntegrationArgs {
                 Failure::running(format!("{option} {at}: cannot listen: {e}{}", bind_advice(at, &e)))
             })
         };
+        #[cfg(not(unix))]
+        if self.socket.is_some() {
+            return Err(Failure::usage("--socket needs Unix sockets, which this system lacks; use --http"));
+        }
         Ok(BoundHttp {
+            #[cfg(unix)]
+            socket: self.socket.as_deref().map(bind_socket).transpose()?,
             token,
             read_token,
             is_consul_plain: self.consul.is_plain(),
@@ -235,6 +251,12 @@ impl IntegrationArgs {
             orders: self.orders.clone(),
         })
     }
+}
+
+#[cfg(unix)]
+fn bind_socket(path: &Path) -> Result<std::os::unix::net::UnixListener, Failure> {
+    let bound = crate::http::connections::socket::bind(path);
+    bound.map_err(|problem| Failure::running(format!("--socket {}: {problem}", path.display())))
 }
 
 /// Reads the token in the file of `option`, if the option is set.

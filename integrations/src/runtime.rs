@@ -44,6 +44,9 @@ pub struct Integrations {
 pub(crate) struct BoundHttp {
     /// The listener of `--http`.
     pub(crate) api: Option<Bound>,
+    /// The listener of `--socket`.
+    #[cfg(unix)]
+    pub(crate) socket: Option<std::os::unix::net::UnixListener>,
     /// The listener of `--http-monitor`.
     pub(crate) monitor: Option<Bound>,
     /// The listener of `--consul`.
@@ -62,6 +65,7 @@ pub(crate) struct BoundHttp {
 struct RunningHttp {
     /// The address of `--http`.
     api: Option<SocketAddr>,
+    has_socket: bool,
     /// The address of `--http-monitor`.
     monitor: Option<SocketAddr>,
     /// The address of `--consul`, and the runtime that serves it.
@@ -78,7 +82,11 @@ struct RunningHttp {
 impl BoundHttp {
     /// Starts the thread that serves the listeners, if there are any.
     fn spawn(self) -> io::Result<Option<RunningHttp>> {
-        if self.api.is_none() && self.monitor.is_none() && self.consul.is_none() {
+        #[cfg(unix)]
+        let has_socket = self.socket.is_some();
+        #[cfg(not(unix))]
+        let has_socket = false;
+        if self.api.is_none() && !has_socket && self.monitor.is_none() && self.consul.is_none() {
             return Ok(None);
         }
         let runtime = spawn_integrations_thread()?;
@@ -95,6 +103,14 @@ impl BoundHttp {
             let connections = spawn_connections_thread("http")?;
             let _inside = connections.enter();
             connections.spawn(Server { port, tls, dispatcher }.run(tcp::adopt(listener)?));
+        }
+        #[cfg(unix)]
+        if let Some(listener) = self.socket {
+            let connections = spawn_connections_thread("socket")?;
+            let _inside = connections.enter();
+            let listener = tokio::net::UnixListener::from_std(listener)?;
+            let dispatcher = dispatcher.with_background(runtime.clone());
+            connections.spawn(crate::http::connections::socket::run(dispatcher, listener));
         }
         if let Some(listener) = self.monitor {
             tracing::info!("--http-monitor listens at {}", listener.local_addr()?);
@@ -125,6 +141,7 @@ impl BoundHttp {
         }
         Ok(Some(RunningHttp {
             api,
+            has_socket,
             monitor,
             consul,
             consul_counters,
@@ -170,7 +187,12 @@ impl Integrations {
 
     /// Returns whether an integration passes the services of other members on to its clients.
     pub fn reads_services(&self) -> bool {
-        self.http().is_some() || self.consul().is_some() || self.dns.is_some() || !self.view_hooks.is_idle()
+        let has_socket = self.http.as_ref().is_some_and(|http| http.has_socket);
+        has_socket
+            || self.http().is_some()
+            || self.consul().is_some()
+            || self.dns.is_some()
+            || !self.view_hooks.is_idle()
     }
 
     /// Runs `work`, during which the node waits for something that `cause` describes.

@@ -5,6 +5,8 @@
 
 mod health;
 #[cfg(unix)]
+mod witness;
+#[cfg(unix)]
 mod wrapper;
 
 use std::ffi::OsString;

@@ -16,14 +16,14 @@ use coterie_peer::core::{CampaignState, LossReason};
 use coterie_peer::tokio_shell::{CampaignHandle, Handle, start_integrations};
 use coterie_supervision::CheckFailure;
 use coterie_supervision::child::{
-    Group, Launcher, Progress, Request, Signal, Signals, Supervisor, Terminal, exit_with, is_init,
-    run_as_init, suspend,
+    Group, Launcher, Progress, Request, Signal, Signals, Terminal, exit_with, is_init, run_as_init, suspend,
 };
 use coterie_supervision::spawn_checks_thread;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::LeadArgs;
+use super::witness::Witness;
 
 /// The command's environment variables. No option of `coterie` may read them.
 const TOKEN_VARIABLE: &str = "COTERIE_LEAD_TOKEN";
@@ -83,9 +83,17 @@ async fn run(args: LeadArgs, launcher: Launcher) -> Result<u8, Failure> {
     prepared.options.http_monitor = monitor.http_monitor();
     let (peer, running) = prepared.start()?;
     peer.accept_drains_from(args.accept_changes_from).await;
-    start_integrations(monitor, &peer, auth)?;
-    let mut wrapper =
-        Wrapper { args, launcher, peer, signals, checks, has_warned_of_overlap: false, unhealthy: None };
+    start_integrations(monitor, &peer, auth.clone())?;
+    let mut wrapper = Wrapper {
+        args,
+        launcher,
+        peer,
+        auth,
+        signals,
+        checks,
+        has_warned_of_overlap: false,
+        unhealthy: None,
+    };
     let result = wrapper.campaign_until_done().await;
     wrapper.peer.stop().await;
     // If the peer has failed, its error is the cause of any other.
@@ -114,7 +122,7 @@ struct Term<'a> {
     member: MemberId,
     needs_lease: bool,
     group: Group,
-    supervisor: Supervisor,
+    witness: Witness,
     /// Whether a signal has asked the wrapper to exit.
     is_stopping: bool,
     /// Why the wrapper has stopped the command by itself.
@@ -149,6 +157,7 @@ struct Wrapper {
     args: LeadArgs,
     launcher: Launcher,
     peer: Handle,
+    auth: Authenticator,
     signals: Signals,
     /// The thread for the health check, if there is one.
     checks: Option<tokio::runtime::Handle>,
@@ -161,12 +170,13 @@ impl Wrapper {
     async fn campaign_until_done(&mut self) -> Result<u8, Failure> {
         loop {
             // The supervisor starts first, so that it does not delay a takeover.
-            let Some(supervisor) = self.signals.unless_stopped(start_supervisor()).await else {
+            let Some(witness) = self.signals.unless_stopped(Witness::start(&self.peer, &self.auth)).await
+            else {
                 return Ok(0);
             };
-            let supervisor = supervisor?;
+            let witness = witness?;
             let campaign = self.peer.elections().campaign_handling_drain(self.args.election.clone());
-            if let Some(status) = self.follow_campaign(&campaign, supervisor).await? {
+            if let Some(status) = self.follow_campaign(&campaign, witness).await? {
                 return Ok(status);
             }
         }
@@ -177,10 +187,10 @@ impl Wrapper {
     async fn follow_campaign(
         &mut self,
         campaign: &CampaignHandle,
-        mut supervisor: Supervisor,
+        mut witness: Witness,
     ) -> Result<Option<u8>, Failure> {
         let election = self.args.election.clone();
-        let elected = wait_for_outcome(campaign, &mut supervisor);
+        let elected = wait_for_outcome(campaign, &mut witness, &self.peer, &self.auth);
         let (member, token, needs_lease) = match self.signals.unless_stopped(elected).await.transpose()? {
             None => return Ok(Some(0)),
             Some(CampaignState::Leading { member, token, needs_lease }) => {
@@ -204,8 +214,9 @@ impl Wrapper {
             Some(CampaignState::Lost(_) | CampaignState::Waiting) => return Ok(None),
         };
         inform(&format!("leading {election} with token {token}"));
-        let group =
-            self.launcher(member, token).and_then(|launcher| Group::spawn(launcher, self.args.kill_mode));
+        let group = self.launcher(member, token).and_then(|launcher| {
+            Group::spawn(launcher, self.args.kill_mode, Some(witness.supervisor.marker()))
+        });
         let group = group.inspect_err(|_| {
             campaign.explain("its command did not start".to_owned());
             campaign.fail();
@@ -213,10 +224,10 @@ impl Wrapper {
         let group = group.map_err(|e| Failure::running(format!("cannot start the command: {e}")))?;
         let started = time_including_suspend();
         let mut term =
-            Term { campaign, member, needs_lease, group, supervisor, is_stopping: false, step_down: None };
+            Term { campaign, member, needs_lease, group, witness, is_stopping: false, step_down: None };
         let ending = self.run_command(&mut term).await;
         let status = term.group.kill().await;
-        term.supervisor.release();
+        term.witness.release();
         if term.step_down.is_none() {
             campaign.explain(match ending {
                 _ if term.is_stopping => "it was stopped by a signal".to_owned(),
@@ -314,8 +325,8 @@ impl Wrapper {
             if time_including_suspend() >= deadline {
                 return Ending::Lost(LossReason::LeaseLapsed);
             }
-            if term.supervisor.watch(term.group.id(), deadline).is_err() {
-                return after_supervisor(term.supervisor.take_kill_notice());
+            if term.witness.supervisor.watch(term.group.id(), deadline).is_err() {
+                return after_supervisor(term.witness.supervisor.take_kill_notice());
             }
             if std::mem::take(&mut is_paused) {
                 term.group.signal(Signal::CONT);
@@ -324,10 +335,10 @@ impl Wrapper {
             tokio::select! {
                 biased;
                 _ = term.group.exited(was_ending) => {
-                    let was_killed = term.supervisor.take_kill_notice();
+                    let was_killed = term.witness.supervisor.take_kill_notice();
                     return if was_killed { Ending::Lost(LossReason::LeaseLapsed) } else { Ending::Finished };
                 }
-                has_killed = term.supervisor.ended() => return after_supervisor(has_killed),
+                has_killed = term.witness.supervisor.ended() => return after_supervisor(has_killed),
                 () = term.campaign.lost_ignoring_drain() => {}
                 CampaignState::Lost(LossReason::Drained) = term.campaign.wait_for(|_| false), if !was_ending => {
                     print_line("coterie: stopping the command, because this member is drained");
@@ -374,22 +385,18 @@ impl Wrapper {
     }
 }
 
-async fn start_supervisor() -> Result<Supervisor, Failure> {
-    Supervisor::start("lead-supervisor")
-        .await
-        .map_err(|e| Failure::running(format!("cannot start the supervisor: {e}")))
-}
-
 /// Waits until the campaign leads or ends. Replaces a supervisor that dies meanwhile.
 async fn wait_for_outcome(
     campaign: &CampaignHandle,
-    supervisor: &mut Supervisor,
+    witness: &mut Witness,
+    peer: &Handle,
+    auth: &Authenticator,
 ) -> Result<CampaignState, Failure> {
     loop {
         tokio::select! {
             biased;
-            _ = supervisor.ended() => {
-                *supervisor = start_supervisor().await?;
+            _ = witness.supervisor.ended() => {
+                *witness = Witness::start(peer, auth).await?;
                 print_line("coterie: warning: the supervisor died; started a new one");
             }
             state = campaign.wait_for(|state| *state != CampaignState::Waiting) => return Ok(state),

@@ -485,6 +485,9 @@ pub const HTTP_CANDIDATE_TTL: Duration = Duration::from_secs(5);
 /// The times that an HTTP client may choose instead. They are those of a lease.
 pub const HTTP_CANDIDATE_TTL_RANGE: std::ops::RangeInclusive<Duration> = LEASE_RANGE;
 
+/// The number of members that can name one peer as their witness. Each takes two of the peer's descriptors.
+pub const WITNESSED_MEMBERS_MAX: usize = 1_024;
+
 // ---- services ----
 
 /// The maximum length of a service's name, in bytes. It is that of a DNS label.

@@ -10,6 +10,8 @@ mod program;
 pub mod task;
 mod timer;
 mod transport;
+#[cfg(unix)]
+pub mod witness;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -227,6 +227,13 @@ fn describe_cause(cause: EventCause, kind: &EventKind) -> CauseJson {
         EventCause::Seeds if matches!(kind, EventKind::Member(_, MemberEvent::Died(..))) => {
             (None, ("seeds", "the seeds probed it, and voted to remove it".to_owned()))
         }
+        EventCause::Seeds if matches!(kind, EventKind::Member(_, MemberEvent::ExitProved(_))) => (
+            None,
+            (
+                "seeds",
+                "the seeds verified the member's exit statement, and did not wait for its lease".to_owned(),
+            ),
+        ),
         EventCause::Seeds => (None, ("seeds", "a decision of the seeds".to_owned())),
         EventCause::Own => (None, ("own", "the member's own request".to_owned())),
         EventCause::Member(member, event) => (Some(member), describe_member(member, event)),
@@ -257,6 +264,9 @@ fn describe_member(member: MemberId, event: MemberEvent) -> (&'static str, Strin
             ("died", "died: another process answers at its address")
         }
         MemberEvent::Died(_, Certainty::Forgotten) => ("died", "died"),
+        MemberEvent::ExitProved(witness) => {
+            return ("exit_proved", format!("the exit of member {member} was proved by {witness}"));
+        }
         MemberEvent::Joined => ("joined", "joined"),
         MemberEvent::Left => ("left", "left"),
         MemberEvent::Replaced => ("replaced", "was replaced by a new process at its address"),

@@ -167,8 +167,8 @@ impl DeathCommand {
 /// Fetches the evidence for a death. Returns `None` if the seeds no longer have it.
 async fn evidence(seeds: SeedClient<'_>, dead: MemberId) -> Result<Option<EvidenceJson>, String> {
     for _ in 0..EVIDENCE_TRIES {
-        if let Some((evidence, tolerance)) = seeds.evidence(dead).await.map_err(|problem| problem.1)? {
-            return Ok(Some(EvidenceJson::new(evidence, tolerance, Vec::new())));
+        if let Some((evidence, circumstances)) = seeds.evidence(dead).await.map_err(|problem| problem.1)? {
+            return Ok(Some(EvidenceJson::new(evidence, circumstances, Vec::new())));
         }
         sleep(RETRY_AFTER).await;
     }

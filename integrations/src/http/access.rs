@@ -6,6 +6,7 @@
 //! | write, without it | insecure cluster: if local. Secure cluster: never |
 //! | read under `/v1/`, secure cluster | if local, or with the token of `--http-token` or `--http-read-token`. On a seed, also with a named token |
 //! | any other read | always, but with members' addresses only if a read under `/v1/` is allowed |
+//! | on `--socket` | reads, registrations and candidates, without a token. No other write |
 //!
 //! A request is a write unless its method is safe, so no `GET` route may change or hold anything. The token of
 //! `--http-read-token` never allows a write, not even a local one.
@@ -30,6 +31,8 @@ use coterie_common::access::denials::Denial;
 use coterie_common::{RejectReason, Role, Token};
 use subtle::ConstantTimeEq;
 
+use crate::http::candidates::is_candidate_path;
+use crate::http::client::is_forwarded;
 use crate::http::named_reader::NamedReader;
 use crate::http::problem::{Code, CodedProblem, Problem, TokenKind};
 use crate::http::reload::OptionFile;
@@ -47,6 +50,9 @@ pub(crate) enum Port {
     Https,
     /// `--http-monitor`.
     Monitor,
+    /// `--socket`. Both its addresses count as the loopback.
+    #[cfg_attr(not(unix), expect(dead_code, reason = "only Unix has the socket"))]
+    Socket,
 }
 
 /// The IP addresses at both ends of a request's connection, and the listener that accepted it.
@@ -58,6 +64,11 @@ pub(crate) struct Endpoints {
 }
 
 impl Endpoints {
+    /// Names the client for logs and for the history.
+    fn client(self) -> String {
+        if self.port == Port::Socket { "--socket".to_owned() } else { self.remote.to_canonical().to_string() }
+    }
+
     /// Whether the client is on this host. A local client may connect through the host's external address.
     fn are_on_one_host(self) -> bool {
         self.remote.to_canonical().is_loopback() || self.remote == self.local
@@ -80,17 +91,20 @@ struct Tokens<'a> {
     read: Option<&'a str>,
 }
 
-/// Headers by which proxies name their client or themselves, besides those that begin with `x-forwarded-`.
-const FORWARDING_HEADERS: [&str; 4] = ["forwarded", "via", "x-real-ip", "x-envoy-external-address"];
-
 /// Whether the request comes from a program on this host and not through a proxy.
 pub(super) fn is_local(request: &Parts) -> bool {
-    let is_forwarding = |name: &str| name.starts_with("x-forwarded-") || FORWARDING_HEADERS.contains(&name);
-    request
-        .extensions
-        .get::<Endpoints>()
-        .is_some_and(|ends| ends.port == Port::Http && ends.are_on_one_host())
-        && !request.headers.keys().any(|name| is_forwarding(name.as_str()))
+    let is_plain = |port| matches!(port, Port::Http | Port::Socket);
+    request.extensions.get::<Endpoints>().is_some_and(|ends| is_plain(ends.port) && ends.are_on_one_host())
+        && !is_forwarded(&request.headers)
+}
+
+fn is_on_socket(request: &Parts) -> bool {
+    request.extensions.get::<Endpoints>().is_some_and(|ends| ends.port == Port::Socket)
+}
+
+/// Whether `--socket` allows writes to `path`. A new route is refused there until this function names it.
+fn is_for_programs(path: &str) -> bool {
+    is_candidate_path(path) || path.starts_with("/v1/registrations/")
 }
 
 /// Returns the secrets in the file of `--http-token` or `--http-read-token`, one per line.
@@ -151,6 +165,12 @@ type Refusal = (Code, &'static str);
 /// Checks a write. The error says what the client must supply.
 fn check_write(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), Refusal> {
     let token = tokens.write;
+    if is_on_socket(request) && !is_for_programs(request.uri.path()) {
+        return Err((
+            Code::TokenNeeded,
+            "--socket allows only reads, registrations and candidates; send this request to --http",
+        ));
+    }
     if let Some(read) = tokens.read.filter(|read| has_token(request, read)) {
         match token {
             None => {
@@ -187,6 +207,8 @@ fn check_write(request: &Parts, tokens: Tokens<'_>, security: Security) -> Resul
         ));
     }
     match token {
+        // The permissions of the socket's file have admitted this client.
+        _ if is_on_socket(request) && is_local(request) => Ok(()),
         Some(token) if has_token(request, token) => Ok(()),
         Some(_) => Err((
             Code::TokenNeeded,
@@ -288,8 +310,7 @@ impl<S: Sync> FromRequestParts<S> for Requester {
     type Rejection = Infallible;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        let client =
-            request.extensions.get::<Endpoints>().map(|ends| format!(" by {}", ends.remote.to_canonical()));
+        let client = request.extensions.get::<Endpoints>().map(|ends| format!(" by {}", ends.client()));
         Ok(Requester(format!("requested over HTTP{}", client.unwrap_or_default())))
     }
 }
@@ -307,7 +328,7 @@ pub(crate) async fn authorize(
     };
     let mut denial = denial_of(&request, reason);
     let mut accepts = Vec::new();
-    if !is_monitor(&request) {
+    if !is_monitor(&request) && (!is_on_socket(&request) || is_forwarded(&request.headers)) {
         accepts.extend(shared.options.token.is_some().then_some(TokenKind::Write));
     }
     if request.method.is_safe() && !is_monitor(&request) {
@@ -331,7 +352,7 @@ fn denial_of(request: &Parts, reason: &str) -> Denial {
     let path = request.uri.path();
     let segments = if path.starts_with("/v1/agent/") { 4 } else { 2 };
     let end = path.match_indices('/').nth(segments).map_or(path.len(), |(index, _)| index);
-    let client = request.extensions.get::<Endpoints>().map(|ends| ends.remote.to_canonical().to_string());
+    let client = request.extensions.get::<Endpoints>().map(|ends| ends.client());
     Denial {
         from: client.unwrap_or_default(),
         action: format!("{} {}", request.method, &path[..end]),

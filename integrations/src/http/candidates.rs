@@ -1,6 +1,7 @@
 //! The routes with which a client campaigns in an election or owns shards, through a peer.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -14,6 +15,7 @@ use coterie_common::View;
 use coterie_common::base::limits::{GROUP_SHARDS_MAX, HTTP_CANDIDATE_TTL, HTTP_CANDIDATE_TTL_RANGE};
 use coterie_common::base::log_event::escape_controls;
 use coterie_common::net::options::parse_any_duration;
+use coterie_common::net::platform::Process;
 use coterie_common::state::election::check_name;
 use coterie_common::state::shard_group::check_group;
 use futures_util::stream::unfold;
@@ -23,6 +25,7 @@ use utoipa::ToSchema;
 
 use crate::candidates::{CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Holding};
 use crate::http::body::RequestBody;
+use crate::http::client::Client;
 use crate::http::elections::{ElectionName, check_cluster_version};
 use crate::http::problem::Problem;
 use crate::http::shard_groups::{ShardGroupName, group_name};
@@ -53,6 +56,7 @@ pub(crate) fn renewed_candidate(path: &str) -> Option<&str> {
 #[serde(deny_unknown_fields)]
 pub(crate) struct ElectionCandidateQuery {
     ttl: Option<String>,
+    ends_with_pid: Option<u32>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -60,6 +64,7 @@ pub(crate) struct ElectionCandidateQuery {
 pub(crate) struct GroupCandidateQuery {
     shards: Option<u32>,
     ttl: Option<String>,
+    ends_with_pid: Option<u32>,
 }
 
 /// The answer to a renewal.
@@ -119,7 +124,10 @@ impl From<CandidateError> for Problem {
     params(
         ("name" = inline(ElectionName), Path, description = "The name of the election, for example `scheduler`"),
         ("ttl" = Option<String>, Query, pattern = "^([2-9][0-9]{2}ms|([1-9]|[1-5][0-9]|60)s)$",
-            description = "The time without a renewal after which the candidate ends, from `200ms` to `60s`. Default: `5s`")
+            description = "The time without a renewal after which the candidate ends, from `200ms` to `60s`. Default: `5s`"),
+        ("ends_with_pid" = Option<u32>, Query, minimum = 1, maximum = 4_294_967_295_usize,
+            description = "The client's own process ID. It declares that the work ends with this process, so that no successor \
+                waits after its exit. It needs a direct connection to the peer's `--socket`")
     ),
     responses((status = 200, description = "One event per line", body = CandidateEvent, content_type = "application/x-ndjson"), Problem)
 )]
@@ -127,16 +135,19 @@ pub(crate) async fn start_campaign(
     State(shared): State<HttpState>,
     path: Result<Path<String>, PathRejection>,
     query: Result<Query<ElectionCandidateQuery>, QueryRejection>,
+    client: Client,
     RequestBody(body): RequestBody,
 ) -> Result<Response, Problem> {
     let candidates = candidates_of(&shared)?;
     let Path(name) = path?;
     check_name(&name).map_err(|error| Problem::bad_request(error.to_string()))?;
-    let ttl = parse_ttl(query?.ttl.as_deref())?;
+    let Query(query) = query?;
+    let ttl = parse_ttl(query.ttl.as_deref())?;
+    let process = client.declare(query.ends_with_pid)?;
     check_empty(&body)?;
     // The thread of low priority may have locked this node's view.
     check_cluster_version(&shared, &View::default()).await?;
-    stream(candidates, CandidateTarget::Election(name), ttl).await
+    stream(candidates, CandidateTarget::Election(name), ttl, process).await
 }
 
 /// Own shards of a group
@@ -151,7 +162,10 @@ pub(crate) async fn start_campaign(
         ("shards" = u32, Query, minimum = 1, maximum = 16_384,
             description = "The number of shards in the group. All its candidates must give the same number"),
         ("ttl" = Option<String>, Query, pattern = "^([2-9][0-9]{2}ms|([1-9]|[1-5][0-9]|60)s)$",
-            description = "The time without a renewal after which the candidate ends, from `200ms` to `60s`. Default: `5s`")
+            description = "The time without a renewal after which the candidate ends, from `200ms` to `60s`. Default: `5s`"),
+        ("ends_with_pid" = Option<u32>, Query, minimum = 1, maximum = 4_294_967_295_usize,
+            description = "The client's own process ID. It declares that the work ends with this process, so that no successor \
+                waits after its exit. It needs a direct connection to the peer's `--socket`")
     ),
     responses((status = 200, description = "One event per line", body = CandidateEvent, content_type = "application/x-ndjson"), Problem)
 )]
@@ -159,6 +173,7 @@ pub(crate) async fn start_candidacy(
     State(shared): State<HttpState>,
     path: Result<Path<String>, PathRejection>,
     query: Result<Query<GroupCandidateQuery>, QueryRejection>,
+    client: Client,
     RequestBody(body): RequestBody,
 ) -> Result<Response, Problem> {
     let candidates = candidates_of(&shared)?;
@@ -171,8 +186,9 @@ pub(crate) async fn start_candidacy(
     })?;
     check_group(&name, shards).map_err(|rejection| Problem::bad_request(rejection.detail))?;
     let ttl = parse_ttl(query.ttl.as_deref())?;
+    let process = client.declare(query.ends_with_pid)?;
     check_empty(&body)?;
-    stream(candidates, CandidateTarget::ShardGroup { name, shards }, ttl).await
+    stream(candidates, CandidateTarget::ShardGroup { name, shards }, ttl, process).await
 }
 
 /// Renew a candidate
@@ -188,8 +204,9 @@ pub(crate) async fn start_candidacy(
 pub(crate) async fn renew_candidate(
     State(shared): State<HttpState>,
     path: Result<Path<String>, PathRejection>,
+    client: Client,
 ) -> Result<Json<RenewalJson>, Problem> {
-    let valid = candidates_of(&shared)?.renew(&path?.0).await?;
+    let valid = candidates_of(&shared)?.renew(&path?.0, client.process()).await?;
     Ok(Json(RenewalJson { valid_ms: u64::try_from(valid.as_millis()).unwrap_or(0) }))
 }
 
@@ -264,8 +281,9 @@ async fn stream(
     candidates: &dyn CandidateApi,
     target: CandidateTarget,
     ttl: Duration,
+    process: Option<Arc<Process>>,
 ) -> Result<Response, Problem> {
-    let lines = unfold(candidates.start(target, ttl).await?, |mut events| async move {
+    let lines = unfold(candidates.start(target, ttl, process).await?, |mut events| async move {
         let mut batch = Vec::new();
         events.recv_many(&mut batch, LINES_PER_WRITE_MAX).await;
         let text: String = batch.iter().filter_map(line).collect();

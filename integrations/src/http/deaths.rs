@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
+use coterie_common::net::observer::Circumstances;
 use coterie_common::wire::message::{Evidence, JurorVote, SeedFinding, Stages};
 use coterie_common::{Ended, Ending, Tags, Timestamp};
 use serde::Serialize;
@@ -120,6 +121,9 @@ pub struct EvidenceJson {
     /// The pause tolerance that the member had stated, in milliseconds. Absent if it had none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pause_tolerance_ms: Option<u64>,
+    /// The witness that has proved the exit of the member's process, in words. Absent without such a proof.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exit_proved_by: Option<String>,
     /// The time of each stage.
     stages: StagesJson,
     /// When each node learned of the death. At most 100 nodes are queried; nodes without a record are omitted.
@@ -130,7 +134,7 @@ impl EvidenceJson {
     /// Combines the evidence with the time at which each node learned of the death.
     pub fn new(
         evidence: Evidence,
-        pause_tolerance: Option<std::time::Duration>,
+        Circumstances { pause_tolerance, witness }: Circumstances,
         confirmed: Vec<(String, Timestamp)>,
     ) -> Self {
         let Evidence { dead, epoch, cause, reporter, jurors, ballot: _, seeds, stages } = evidence;
@@ -155,6 +159,7 @@ impl EvidenceJson {
             jurors: jurors.into_iter().map(juror).collect(),
             seeds: seeds.into_iter().map(found).collect(),
             pause_tolerance_ms: pause_tolerance.map(|time| time.as_millis() as u64),
+            exit_proved_by: witness.map(|it| it.to_string()),
             stages: StagesJson {
                 suspected: suspected.as_ref().map(Timestamp::to_string),
                 reported: reported.as_ref().map(Timestamp::to_string),
@@ -210,7 +215,7 @@ pub(crate) async fn death(
     let unknown =
         || Problem::not_found(format!("no record of a death for incarnation {number}; see /v1/deaths"));
     let (tombstone, _) = shared.ended().await?.find(is_match).ok_or_else(unknown)?;
-    let (evidence, tolerance) = shared.seeds().evidence(tombstone.id).await?.ok_or_else(unknown)?;
+    let (evidence, circumstances) = shared.seeds().evidence(tombstone.id).await?.ok_or_else(unknown)?;
     let status = shared.seeds().any_status().await?;
     let view = shared.view()?;
     let confirmed = query_confirmation_times(
@@ -220,7 +225,7 @@ pub(crate) async fn death(
         tombstone.id,
     )
     .await;
-    Ok(Json(EvidenceJson::new(evidence, tolerance, confirmed)))
+    Ok(Json(EvidenceJson::new(evidence, circumstances, confirmed)))
 }
 
 /// Whether the member died, as opposed to leaving or being replaced.

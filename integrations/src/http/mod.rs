@@ -17,6 +17,7 @@ pub(crate) mod agreement;
 pub(crate) mod body;
 pub(crate) mod candidates;
 pub(crate) mod certificate;
+mod client;
 pub(crate) mod cluster_version;
 pub(crate) mod connections;
 pub(crate) mod deaths;

@@ -22,6 +22,7 @@ use crate::http::proxies;
 use crate::http::registrations::is_report_path;
 use crate::http::server::{HEALTHY, make_routes};
 use crate::http::state::HttpState;
+use crate::node::NodeApi;
 
 /// The paths that `--http-monitor` serves.
 const MONITOR_PATHS: [&str; 3] = ["/health", "/ready", "/metrics"];
@@ -155,11 +156,18 @@ impl Dispatcher {
         }
     }
 
+    /// Returns the node, if it runs.
+    pub(crate) fn node(&self) -> Option<Arc<dyn NodeApi>> {
+        match &*self.phase.borrow() {
+            Phase::Running(state) => Some(Arc::clone(&state.node)),
+            Phase::Opening | Phase::Waiting(_) => None,
+        }
+    }
+
     /// Shuts the node down gracefully, if it runs.
     pub(crate) async fn leave(&self) {
-        let phase = self.phase.borrow().clone();
-        if let Phase::Running(state) = phase {
-            state.node.leave().await;
+        if let Some(node) = self.node() {
+            node.leave().await;
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Queries the seeds for data that only they have: history, evidence, status and the candidates of shard groups.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use axum::http::StatusCode;
 use coterie_common::history::{HistoryPart, HistoryQuery};
 use coterie_common::net::Authenticator;
 use coterie_common::net::departures::Departures;
 use coterie_common::net::failover::Failover;
+use coterie_common::net::observer::Circumstances;
 use coterie_common::net::observer::Observer;
 use coterie_common::state::shard_group::GroupSummary;
 use coterie_common::wire::message::{Evidence, Failures, SeedStatus, SessionMessage};
@@ -78,11 +78,8 @@ impl<'a> SeedClient<'a> {
         Ok(all.into_values().rev().collect())
     }
 
-    /// Fetches the evidence for the death of `dead` and its pause tolerance, if the seed still has them.
-    pub(crate) async fn evidence(
-        self,
-        dead: MemberId,
-    ) -> Result<Option<(Evidence, Option<Duration>)>, Problem> {
+    /// Fetches the evidence for the death of `dead` and its circumstances, if the seed still has them.
+    pub(crate) async fn evidence(self, dead: MemberId) -> Result<Option<(Evidence, Circumstances)>, Problem> {
         let is_answer = |message| match message {
             SessionMessage::Evidence(evidence) => Some(evidence),
             _ => None,
@@ -90,11 +87,11 @@ impl<'a> SeedClient<'a> {
         let (evidence, mut session) =
             self.request_with_session(SessionMessage::EvidenceRequest(dead), is_answer).await?;
         let Some(evidence) = evidence else { return Ok(None) };
-        let tolerances = session
-            .pause_tolerances(Some(dead))
+        let circumstances = session
+            .circumstances(dead)
             .await
             .map_err(|failure| Problem(StatusCode::SERVICE_UNAVAILABLE, failure.to_string()))?;
-        Ok(Some((*evidence, tolerances.get(&dead).copied())))
+        Ok(Some((*evidence, circumstances)))
     }
 
     /// Fetches the departures from the first seed that answers.

@@ -76,6 +76,8 @@ pub enum CandidacyRequest {
     },
     /// Requests the release of all shards, and ends the candidacy after it.
     Withdraw,
+    /// States why the candidacy is about to end. The history shows the text as this member's claim.
+    Explain(String),
     /// Like `Withdraw`, and reports to the seeds that the work has failed. It has no effect after `Withdraw`.
     Fail,
 }
@@ -340,6 +342,8 @@ pub enum Input {
     Unsubscribe(Topic),
     /// The result of [`Effect::ReadToken`], or `None` if the file is missing or invalid.
     TokenRead(Option<Box<Token>>),
+    /// The kernel has proved to this peer that another member's process has ended.
+    ExitProved(Box<coterie_common::wire::message::ExitReport>),
     /// Hand the shards over, leave the cluster gracefully, then exit. Idempotent.
     Stop,
     /// This peer now listens at another address, and must join again from there. A leaving peer ignores this.

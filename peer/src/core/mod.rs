@@ -22,6 +22,7 @@
 //! rejoin       whether the view is complete enough to serve
 //! cut_off      whether the seeds have lost most of the view
 //! tolerance    this peer's pause tolerance, and its last pause
+//! exits        the exits of other members that this peer reports
 //! ```
 //!
 //! A module reads only the modules listed beside it, and returns any result that concerns another. Only `routes` passes
@@ -39,6 +40,7 @@ mod cut_off;
 mod demo;
 mod effect;
 mod elections;
+mod exits;
 mod failed_numbers;
 mod failure;
 mod gossip;
@@ -118,6 +120,7 @@ pub struct Peer {
     cut_off: cut_off::CutOff,
     tolerance: tolerance::Tolerance,
     own_pause: tolerance::OwnPause,
+    exits: exits::Exits,
     /// Whether the application reads the catalog.
     reads_services: bool,
     /// The requester of the last change of the tags, unless that was the application.
@@ -155,6 +158,7 @@ impl Peer {
             cut_off: cut_off::CutOff::default(),
             tolerance: tolerance::Tolerance::new(cx.config.pause_tolerance),
             own_pause: tolerance::OwnPause::default(),
+            exits: exits::Exits::default(),
             reads_services: true,
             tag_claims: Claims::default(),
             demo: Demo::new(cx.config.messages),
@@ -206,7 +210,8 @@ impl Peer {
             // A leaving peer does not follow the seeds to another cluster.
             let own = self.membership.cluster().filter(|_| !self.membership.is_leaving());
             let has_to_register = self.membership.is_joining();
-            self.membership.deadline(&self.cx).min(self.seeds.deadline(now, own, has_to_register))
+            let sessions = self.seeds.deadline(now, own, has_to_register).min(self.exits.deadline());
+            self.membership.deadline(&self.cx).min(sessions)
         };
         let demo = if is_member { self.demo.deadline() } else { Instant::NEVER };
         let rejoin = if is_member { self.rejoin.deadline() } else { Instant::NEVER };

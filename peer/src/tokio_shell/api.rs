@@ -9,7 +9,7 @@ use coterie_common::access::denials::Denial;
 use coterie_common::health::warnings::Warning;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::state::record::Topic;
-use coterie_common::wire::message::MemberChange;
+use coterie_common::wire::message::{ClusterId, ExitReport, ExitStatement, MemberChange, Witness};
 use coterie_common::{Address, Catalog, Epoch, EventLine, KnownLeaders, RejectReason, Rejection, Role};
 use coterie_integrations::{
     CandidateApi, Integrations, KnownMembers, KnownTopic, MessageHistory, Metric, NodeFuture, Registrations,
@@ -23,6 +23,7 @@ use tokio::task::coop::unconstrained;
 use super::http_candidates::HttpCandidates;
 use super::metrics::{metrics, service_metrics};
 use super::node::{Handle, PeerEvent, Topics};
+use super::state_dir::StateDir;
 use super::view_backlog::{ViewEvents, forward_view_events};
 
 /// Starts `integrations` for a running peer. Call it on the peer's runtime.
@@ -31,7 +32,7 @@ pub fn start_integrations(
     peer: &Handle,
     auth: Authenticator,
 ) -> Result<RunningHooks, Failure> {
-    start_with_registrations(integrations, peer, auth, None)
+    start_with_registrations(integrations, peer, auth, None, None)
 }
 
 /// Starts `integrations` for a running peer. With a store, programs can register instances over HTTP.
@@ -40,13 +41,14 @@ pub(super) fn start_with_registrations(
     peer: &Handle,
     auth: Authenticator,
     registrations: Option<Registrations>,
+    state_dir: Option<StateDir>,
 ) -> Result<RunningHooks, Failure> {
     if integrations.reads_services() {
         peer.services().start_reading();
     }
     let api = PeerApi {
         peer: peer.clone(),
-        candidates: HttpCandidates::new(peer.clone()),
+        candidates: HttpCandidates::new(peer.clone(), state_dir),
         registrations,
         runtime: runtime::Handle::current(),
         messages: OnceLock::new(),
@@ -173,6 +175,16 @@ impl coterie_integrations::NodeApi for PeerApi {
 
     fn candidates(&self) -> Option<&dyn CandidateApi> {
         Some(&self.candidates)
+    }
+
+    fn own_cluster(&self) -> Option<ClusterId> {
+        self.peer.exit_statement().borrow().as_ref().map(|it| it.cluster)
+    }
+
+    fn report_exit(&self, statement: ExitStatement) -> NodeFuture<()> {
+        let handle = self.peer.clone();
+        let report = ExitReport::new(statement, Witness::Peer(handle.member_address()));
+        Box::pin(async move { handle.report_exit(report).await })
     }
 
     fn log(&self, line: EventLine) -> NodeFuture<()> {

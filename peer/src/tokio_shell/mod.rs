@@ -3,7 +3,7 @@
 //! One task (`node`) owns the core. It waits for input or the core's deadline, steps the core, and starts the resulting
 //! effects. It never blocks on the network, the disk or the terminal. `console` reads stdin, `options` parses the
 //! command line, `relocation` follows the host's address, and `api` serves the integrations. `http_candidates` campaigns
-//! for HTTP clients.
+//! for HTTP clients. `witnessed` and `state_dir` let another process prove this one's exit.
 
 #[cfg(feature = "cli")]
 mod api;
@@ -26,11 +26,14 @@ mod relocation;
 #[cfg(feature = "cli")]
 mod services;
 #[cfg(feature = "cli")]
+mod state_dir;
+#[cfg(feature = "cli")]
 mod tags;
 #[cfg(coterie_simulated)]
 pub mod tap;
 #[cfg(feature = "cli")]
 mod view_backlog;
+mod witnessed;
 #[cfg(feature = "cli")]
 mod wrapped;
 
@@ -42,6 +45,7 @@ pub use node::{
     start_since,
 };
 pub(crate) use node::{SUBSCRIBER_LAG_MAX, StepObserver, start_observed};
+pub use witnessed::keep_witness;
 #[cfg(feature = "cli")]
 pub use {
     api::start_integrations,

@@ -29,6 +29,7 @@ use super::node::{Handle, Options, start_since};
 use super::registrations::{RegistrationArgs, start_registrations};
 use super::relocation::follow_address;
 use super::services::{ChangeArgs, ServiceArgs};
+use super::state_dir::StateDir;
 use super::tags::{TagList, parse_tag, parse_tag_list};
 use super::wrapped::{WrapArgs, Wrapper, take_command};
 use crate::core::{Config, OverlayKind};
@@ -80,6 +81,20 @@ pub struct PeerArgs {
     #[arg(long, value_name = "NAME:COUNT", env = "COTERIE_SHARD_GROUP", value_delimiter = ',')]
     #[arg(help_heading = "Membership")]
     shard_group: Vec<ShardGroupArg>,
+
+    /// Serve the HTTP API for programs on this Unix socket, and witness the exits of their processes
+    ///
+    /// The file's permissions decide who may use it: a new socket allows the peer's user and group. It allows reads,
+    /// registrations and candidates without a token. It does not allow stopping, draining or tagging the peer.
+    #[arg(long, value_name = "PATH", env = "COTERIE_SOCKET", help_heading = "HTTP")]
+    socket: Option<PathBuf>,
+
+    /// Keep what this peer needs over a restart in this directory, which it creates and locks
+    ///
+    /// A peer that starts on it replaces its crashed predecessor without waiting for that peer's lease. The directory also
+    /// holds the registrations, unless --registrations-file is given. Each peer needs its own, on a local file system.
+    #[arg(long, value_name = "DIR", env = "COTERIE_STATE_DIR", help_heading = "Membership")]
+    state_dir: Option<PathBuf>,
 
     #[command(flatten)]
     services: ServiceArgs,
@@ -205,8 +220,13 @@ impl PeerArgs {
         let (place, list) = self.node.place(Role::Peer)?;
         let auth = Authenticator::for_seeds(&list.seeds)?;
         let services_directory = self.registrations.read_directory()?;
-        let registrations_file = self.registrations.open(wrapper.is_some())?;
-        let integrations = self.integrations.prepare(&auth)?;
+        let state_dir = match &self.state_dir {
+            Some(path) => Some(StateDir::open(path).await?),
+            None => None,
+        };
+        let default_file = state_dir.as_ref().map(StateDir::registrations_file);
+        let registrations_file = self.registrations.open(default_file.as_deref(), wrapper.is_some())?;
+        let integrations = self.integrations.with_socket(self.socket).prepare(&auth)?;
         let startup = self.member.begin_startup();
         let preparing = self.member.prepare(&self.node, &place, list, auth.clone(), &startup);
         let mut stopped = std::pin::pin!(stop_signal());
@@ -231,12 +251,21 @@ impl PeerArgs {
         options.core.messages = self.messages.unwrap_or(if wrapper.is_some() { 0 } else { DEMO_MESSAGES });
         options.core.message_interval = self.message_interval;
         let (handle, running) = prepared.start()?;
+        if let Some(state_dir) = &state_dir {
+            state_dir.serve(&handle).await;
+        }
         handle.set_change_policy(self.changes.policy(auth.is_secure())).await;
         handle.set_stop_timeout(self.wrap.stop_timeout);
         let mut checks = plan.start(&handle)?;
         let registrations = start_registrations(&handle, registrations_file, services_directory)?;
         handle.set_drain_store(std::sync::Arc::new(registrations.clone())).await;
-        let hooks = start_with_registrations(integrations, &handle, auth, Some(registrations.clone()))?;
+        let hooks = start_with_registrations(
+            integrations,
+            &handle,
+            auth,
+            Some(registrations.clone()),
+            state_dir.clone(),
+        )?;
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));
         }
@@ -248,7 +277,7 @@ impl PeerArgs {
             hooks.finish().await;
         };
         if let Some(wrapper) = wrapper {
-            return wrapper.run(&handle, running, &registrations, || checks.stop(), finish).await;
+            return wrapper.run(&handle, running, &registrations, state_dir, || checks.stop(), finish).await;
         }
         until_stopped(running, stopped, async || handle.stop().await).await?;
         finish.await;

@@ -1,7 +1,7 @@
 //! Connects the store of HTTP registrations to the running peer.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
@@ -20,6 +20,7 @@ use super::node::{DrainStore, Handle, Saving};
 #[derive(Args, Clone, Debug)]
 pub(super) struct RegistrationArgs {
     /// Keep the instances that programs register over HTTP in this file, so that they survive a restart
+    /// [default: registrations.json in --state-dir]
     ///
     /// After a restart, an instance with checks is unhealthy until they pass, but a report to --consul lasts for its TTL.
     /// A new file gets mode 0600, because the headers of a check may hold secrets. The peer
@@ -42,8 +43,13 @@ pub(super) struct RegistrationArgs {
 
 impl RegistrationArgs {
     /// Reads and locks the file, if there is one. If the peer `has_command`, the saved reports came from an earlier run of it.
-    pub(super) fn open(&self, has_command: bool) -> Result<Option<RegistrationsFile>, Failure> {
-        let mut file = self.registrations_file.as_deref().map(RegistrationsFile::open).transpose()?;
+    pub(super) fn open(
+        &self,
+        default: Option<&Path>,
+        has_command: bool,
+    ) -> Result<Option<RegistrationsFile>, Failure> {
+        let mut file =
+            self.registrations_file.as_deref().or(default).map(RegistrationsFile::open).transpose()?;
         file.iter_mut().filter(|_| has_command).for_each(RegistrationsFile::discard_reports);
         Ok(file)
     }

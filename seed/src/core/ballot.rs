@@ -12,7 +12,7 @@ use std::time::Duration;
 use coterie_common::wire::message::{
     BallotId, DeathProposal, MeshMessage, RegisterProposal, SeedId, Vote, VoteReply,
 };
-use coterie_common::{Instant, RejectReason, Rejection};
+use coterie_common::{Instant, MemberId, RejectReason, Rejection};
 
 use super::registry::blocks_majority;
 use super::tally::VoteTally;
@@ -32,6 +32,14 @@ impl Proposal {
         match self {
             Proposal::Registration(proposal) => proposal.ballot,
             Proposal::Death(proposal) => proposal.ballot,
+        }
+    }
+
+    /// Returns the member that the ballot would remove. A join at a free address names incarnation 0.
+    pub(crate) fn removes(&self) -> MemberId {
+        match self {
+            Proposal::Registration(it) => MemberId { address: it.joiner.address, incarnation: it.replaces },
+            Proposal::Death(it) => it.dead,
         }
     }
 

@@ -18,6 +18,7 @@ use crate::core::Counter;
 use crate::core::config::Config;
 use crate::core::effect::Effect;
 use crate::core::entry::{Body, Entry};
+use crate::core::exits::Exits;
 use crate::core::request::{Actors, RequestId};
 use crate::core::round_trips::RoundTrips;
 
@@ -42,6 +43,8 @@ pub(crate) struct Context {
     pub(crate) actors: Actors,
     /// The measured round trips, which extend the configured timeouts. Only `routes` changes them.
     pub(crate) round_trips: RoundTrips,
+    /// The proved exits, which end the wait for a lease. Only `routes` changes them.
+    pub(crate) exits: Exits,
     wall_clock: WallClock,
     /// The effects of the current step, in order.
     effects: Vec<Effect>,
@@ -61,6 +64,7 @@ impl Context {
             confirmed: ConfirmedDeaths::default(),
             actors: Actors::default(),
             round_trips: RoundTrips::default(),
+            exits: Exits::default(),
             effects: Vec::new(),
         }
     }
@@ -120,7 +124,8 @@ impl Context {
 
     /// Proposes an entry to the Raft log. The outcome arrives later, as a commit or as a failed proposal.
     pub(crate) fn propose(&mut self, body: Body) {
-        self.propose_entry(Entry::new(body));
+        let exits = self.exits.witnesses_in(&body);
+        self.propose_entry(Entry::new(body).with_exits(&exits));
     }
 
     /// Proposes the entry of an operator's `request`, directly after one that names its origin.

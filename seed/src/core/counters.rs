@@ -30,6 +30,9 @@ coterie_common::counters! {
         "Elections that this seed started at once because a majority found the leader's process gone";
     RequestsBeforeLeading "errands_before_leading"
         "Forwarded requests that arrived before this seed knew that it was the leader";
+    ExitsProved "exits_proved" "Members whose exit a witness has proved, so that this seed did not wait for their lease";
+    ExitsRejected "exits_rejected"
+        "Reports of an exit that were ignored: for another cluster or run, or without a valid signature";
     FramesOutOfPlace "frames_out_of_place" "Messages that were ignored because they are not valid on a session";
     HintsDropped "hints_dropped"
         "Early notices of a suspicion that were dropped: over the rate limit, or not from or about a member";

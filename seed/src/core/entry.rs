@@ -11,15 +11,17 @@ use std::time::Duration;
 use coterie_common::history::Actor;
 use coterie_common::wire::message::{
     BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, Note, OwnAction, OwnRequest, Reachability, Renewal,
-    RenewalVotes, Revocation, SeedId, SeedRecord, Stages, Vote,
+    RenewalVotes, Revocation, SeedId, SeedRecord, Stages, Vote, Witness,
 };
 use coterie_common::{
-    Address, Change, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Timestamp, Version,
+    Address, Change, Extensions, Feature, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Timestamp,
+    Version,
 };
-use serde::{Deserialize, Serialize};
+use serde::de::{self, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// An application entry of the Raft log.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
     /// The cluster version that the entry needs. A bootstrap entry starts its cluster at this version.
     pub version: Version,
@@ -27,6 +29,54 @@ pub struct Entry {
     pub at: Timestamp,
     /// The command.
     pub body: Body,
+    /// Optional fields. Only an entry of version 8 or later has them in its encoding.
+    pub extensions: Extensions,
+}
+
+/// The tag of the members whose exits were proved, each with its witness.
+const EXITS_TAG: u8 = 1;
+
+/// Returns whether the encoding of an entry ends with its extensions.
+fn has_extensions(version: Version) -> bool {
+    version >= Version::EIGHTH
+}
+
+impl Serialize for Entry {
+    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        let Entry { version, at, body, extensions } = self;
+        if has_extensions(*version) {
+            (version, at, body, extensions).serialize(output)
+        } else {
+            (version, at, body).serialize(output)
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Entry {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        struct Fields;
+
+        fn next<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(fields: &mut A) -> Result<T, A::Error> {
+            fields.next_element()?.ok_or_else(|| de::Error::custom("the entry is incomplete"))
+        }
+
+        impl<'de> Visitor<'de> for Fields {
+            type Value = Entry;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a log entry")
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Entry, A::Error> {
+                let (version, at, body) = (next(&mut fields)?, next(&mut fields)?, next(&mut fields)?);
+                let extensions =
+                    if has_extensions(version) { next(&mut fields)? } else { Extensions::default() };
+                Ok(Entry { version, at, body, extensions })
+            }
+        }
+
+        input.deserialize_tuple(4, Fields)
+    }
 }
 
 /// The command in a log entry.
@@ -235,7 +285,22 @@ pub enum Applied {
 impl Entry {
     /// Creates an entry with the version that its command needs and no timestamp.
     pub fn new(body: Body) -> Self {
-        Entry { version: body.version(), at: Timestamp::default(), body }
+        Entry { version: body.version(), at: Timestamp::default(), body, extensions: Extensions::default() }
+    }
+
+    /// Names the witnesses of the members that the entry removes. Only the history uses them.
+    #[must_use]
+    pub fn with_exits(mut self, exits: &BTreeMap<MemberId, Witness>) -> Self {
+        if !exits.is_empty() {
+            self.version = self.version.max(Feature::ProvedExits.version());
+            self.extensions.insert(EXITS_TAG, exits);
+        }
+        self
+    }
+
+    /// Returns the witnesses that [`with_exits`](Self::with_exits) has named.
+    pub fn exits(&self) -> BTreeMap<MemberId, Witness> {
+        self.extensions.get(EXITS_TAG).ok().flatten().unwrap_or_default()
     }
 
     /// Sets the time at which the entry was proposed.

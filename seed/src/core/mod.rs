@@ -37,6 +37,7 @@ mod counters;
 pub mod directories;
 mod effect;
 pub mod entry;
+mod exits;
 mod forwarding;
 pub mod hello;
 mod leader;

@@ -218,6 +218,19 @@ fn entry_encoding_is_unchanged() {
     assert_eq!(kinds.len(), count);
 }
 
+#[test]
+fn entry_of_version_8_ends_with_its_extensions() {
+    use coterie_common::wire::message::Witness;
+
+    let member = MemberId { address: at(1), incarnation: Incarnation(3) };
+    let exits = [(member, Witness::Supervisor)].into();
+    let entry = Entry::new(Body::Deaths(Vec::new())).with_exits(&exits);
+    assert_eq!(hex(&to_bytes(&entry)), "EXPECT");
+    let (read, next): (Entry, u8) = from_trusted_bytes(&to_bytes(&(&entry, 7_u8))).unwrap();
+    assert_eq!((read.exits(), read, next), (exits, entry, 7));
+    assert_eq!(hex(&to_bytes(&Entry::new(Body::Upgrade(Version::EIGHTH)))), "08000b0800");
+}
+
 /// Returns a registry to snapshot, which has seen joins, a tag update, a leave, a death and a seed change.
 fn registry() -> Registry {
     let ballot = BallotId { term: 2, number: 5 };
@@ -474,16 +487,16 @@ fn other_store_format_is_rejected_untouched() {
     set_format(directory.path(), Some(&to_bytes(&1_u32)));
     assert_eq!(
         open_error().as_deref(),
-        Some("the store has format 1, but this program supports formats 5-11; run the release that wrote it")
+        Some("the store has format 1, but this program supports formats 5-12; run the release that wrote it")
     );
     set_format(directory.path(), Some(&to_bytes(&4_u32)));
     assert!(open_error().is_some_and(|error| error.starts_with("the store has format 4,")));
-    set_format(directory.path(), Some(&to_bytes(&12_u32)));
+    set_format(directory.path(), Some(&to_bytes(&13_u32)));
     assert_eq!(
         open_error().as_deref(),
         Some(
-            "the store is at cluster version 8 (format 12), but this program supports versions 1-7; run a release \
-             that supports version 8"
+            "the store is at cluster version 9 (format 13), but this program supports versions 1-8; run a release \
+             that supports version 9"
         )
     );
     set_format(directory.path(), None);

@@ -1,11 +1,12 @@
 //! The command's process group, and the reaping of the wrapper's children.
 
 use std::io;
+use std::os::fd::{BorrowedFd, RawFd};
 use std::process::Command;
 use std::time::Duration;
 
 use coterie_common::net::diagnostics::print_line;
-use rustix::io::Errno;
+use rustix::io::{Errno, FdFlags, fcntl_dupfd_cloexec, fcntl_setfd};
 use rustix::process::{
     Pid, Signal, WaitOptions, WaitStatus, kill_process, kill_process_group, test_kill_process_group, wait,
     waitpid,
@@ -24,6 +25,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The interval between checks of whether the processes that outlive the command have exited.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The lowest number of the descriptor that marks a command's processes. Shell scripts redirect the numbers below 10.
+const MARKER_DESCRIPTOR_MIN: RawFd = 20;
 
 /// The status that a shell reports for a process that SIGKILL ended.
 const KILLED: u8 = 137;
@@ -53,7 +57,15 @@ impl Group {
     ///
     /// On Linux, the launcher dies with that thread. The wrapper also adopts the command's orphans there, because a
     /// zombie that the init process does not reap would keep the group from becoming empty.
-    pub fn spawn(mut launcher: Command, kill_mode: KillMode) -> io::Result<Self> {
+    ///
+    /// The command inherits `marker`, so that its descendants stay detectable if they leave the group.
+    pub fn spawn(
+        mut launcher: Command,
+        kill_mode: KillMode,
+        marker: Option<BorrowedFd<'_>>,
+    ) -> io::Result<Self> {
+        let inherited = marker.map(|it| fcntl_dupfd_cloexec(it, MARKER_DESCRIPTOR_MIN)).transpose()?;
+        inherited.as_ref().map(|it| fcntl_setfd(it, FdFlags::empty())).transpose()?;
         #[cfg(target_os = "linux")]
         rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
         let child_changes = unix::signal(SignalKind::child())?;

@@ -3,7 +3,8 @@
 //! Three processes take part. The *wrapper* is this process. The *command* is its child, and leads a session and a process
 //! group of its own. The *supervisor* is another child, which kills that group if the wrapper dies or misses a deadline.
 //! The command starts as a *launcher*, which pauses until the supervisor knows the group. The command therefore never
-//! runs unsupervised.
+//! runs unsupervised. The supervisor of `coterie lead` is also the wrapper's *witness*: it reports to the seeds when the
+//! wrapper and all processes of its command have ended.
 //!
 //! The launcher and the supervisor are this program again, so its `main` function must begin with [`run_helper`].
 
@@ -26,6 +27,8 @@ mod orphans;
 mod signals;
 #[cfg(unix)]
 mod supervisor;
+#[cfg(unix)]
+mod witness;
 
 use std::process::ExitCode;
 
@@ -41,13 +44,20 @@ pub use {
     orphans::{is_init, reap_orphans},
     rustix::process::Signal,
     signals::{Request, Signals, suspend},
-    supervisor::Supervisor,
+    supervisor::{StatementSender, Supervisor},
+    witness::is_gone,
 };
 
 /// Returns `None`, because only Unix systems have helper processes.
 #[cfg(not(unix))]
 pub fn run_helper() -> Option<ExitCode> {
     None
+}
+
+/// Returns `false`, because only Unix systems have process groups.
+#[cfg(not(unix))]
+pub fn is_gone(_: u32) -> bool {
+    false
 }
 
 /// Does nothing, because only Unix systems have zombies.

@@ -6,7 +6,7 @@ use super::sources::{CORES, CRATES, before_tests, code_of, read, relative_path, 
 
 /// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
 /// information as an argument from its parent.
-const LAYERS: [(&str, &[&str]); 36] = [
+const LAYERS: [(&str, &[&str]); 38] = [
     ("peer/src/core/seeds", &["context"]),
     ("peer/src/core/membership", &["context", "resend"]),
     ("peer/src/core/overlay", &["context", "membership"]),
@@ -26,6 +26,7 @@ const LAYERS: [(&str, &[&str]); 36] = [
     ("peer/src/core/token", &["context"]),
     ("peer/src/core/rejoin", &["context"]),
     ("peer/src/core/cut_off", &[]),
+    ("peer/src/core/exits", &[]),
     ("peer/src/core/tolerance", &["record_sender"]),
     ("peer/src/core/lost_work", &[]),
     ("peer/src/core/failed_numbers", &[]),
@@ -33,6 +34,7 @@ const LAYERS: [(&str, &[&str]); 36] = [
     ("peer/src/core/resend", &[]),
     ("seed/src/core/bootstrap", &["registry"]),
     ("seed/src/core/directories", &[]),
+    ("seed/src/core/exits", &[]),
     ("seed/src/core/lost_services", &["registry"]),
     ("seed/src/core/monitor", &["registry"]),
     ("seed/src/core/token_readers", &[]),

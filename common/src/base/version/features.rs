@@ -115,6 +115,10 @@ features! {
         /// The placement of shards remembers failed and unreachable names.
         StablePlacement,
     }
+    EIGHTH {
+        /// A witness reports that a member's process has ended, and the seeds then do not wait for its lease.
+        ProvedExits,
+    }
 }
 
 impl Version {

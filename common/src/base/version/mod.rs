@@ -51,8 +51,10 @@ impl Version {
     pub const SIXTH: Version = Version(6);
     /// The highest version of release 0.4.0.
     pub const SEVENTH: Version = Version(7);
+    /// The version of release 0.5.0. It is not frozen yet.
+    pub const EIGHTH: Version = Version(8);
     /// The highest version that this program supports.
-    pub const LATEST: Version = Version::SEVENTH;
+    pub const LATEST: Version = Version::EIGHTH;
 }
 
 impl Default for Version {

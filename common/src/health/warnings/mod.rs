@@ -277,6 +277,16 @@ kinds! {
         remedy: "Run `coterie upgrade`. The peer then states its tolerance without a restart.",
     }
 
+    NO_WITNESS {
+        key: "this member has no witness",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The member cannot use the socket that it names as its [witness](../concepts/exits.md). After a \
+                  crash, its successor would wait for its lease.",
+        remedy: "Start the host's peer with `--socket`, and let the member's user write to that file. The \
+                 member reconnects by itself.",
+    }
+
     VIEW_INCOMPLETE {
         key: "this peer's view is incomplete",
         nodes: Nodes::Peers,

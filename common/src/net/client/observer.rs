@@ -16,8 +16,8 @@ use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox};
 use crate::state::shard_group::GroupSummary;
 use crate::wire::message::history::{HistoryMessage, HistoryPart, HistoryQuery};
 use crate::wire::message::{
-    Affected, Capacity, CloseReason, Credentials, DrainCause, Failures, OperatorMessage, Outages, SeedStatus,
-    SessionMessage, SilenceMessage,
+    Affected, Capacity, CloseReason, Credentials, DrainCause, ExitMessage, Failures, OperatorMessage,
+    Outages, SeedStatus, SessionMessage, SilenceMessage, Witness,
 };
 use crate::wire::transfer::PROGRESS_NONCE;
 use crate::{Address, Build, Feature, Instant, MemberId, Message, Token, Version, Wire};
@@ -27,6 +27,15 @@ pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The interval at which a waiting client pings the seed.
 pub const PING_EVERY: Duration = Duration::from_secs(1);
+
+/// The facts about a death that its evidence has no field for.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Circumstances {
+    /// The pause tolerance that the member had stated.
+    pub pause_tolerance: Option<Duration>,
+    /// The witness that has proved its exit.
+    pub witness: Option<Witness>,
+}
 
 /// An observer's open session with a seed.
 #[derive(Debug)]
@@ -93,16 +102,21 @@ impl Observer {
     async fn authorize(&mut self, credentials: Credentials) -> Result<(), Failure> {
         let version = credentials.token.as_ref().map_or(Version::FIRST, Token::version);
         if version > Version::FIRST {
-            self.ping()?;
-            let pong = async {
-                while self.next_or_pong().await?.is_some() {}
-                Ok::<_, Failure>(())
-            };
-            timeout(ANSWER_TIME_MAX, pong).await.unwrap_or_else(|_| Err(self.no_answer()))?;
+            self.round_trip().await?;
             self.token_version = (!self.supports(version)).then_some(version);
         }
         self.send(SessionMessage::Authorize(Box::new(credentials)));
         Ok(())
+    }
+
+    /// Pings the seed and waits for its pong. The seed has then stated its versions, and handled all earlier messages.
+    pub async fn round_trip(&mut self) -> Result<(), Failure> {
+        self.ping()?;
+        let pong = async {
+            while self.next_or_pong().await?.is_some() {}
+            Ok::<_, Failure>(())
+        };
+        timeout(ANSWER_TIME_MAX, pong).await.unwrap_or_else(|_| Err(self.no_answer()))
     }
 
     /// Returns the name under which the seed was dialled.
@@ -322,6 +336,21 @@ impl Observer {
             _ => None,
         };
         self.request(SessionMessage::Silence(SilenceMessage::TolerancesRequest(member)), is_answer).await
+    }
+
+    /// Requests what the evidence for the death of `dead` omits. Call it after the request for that evidence.
+    pub async fn circumstances(&mut self, dead: MemberId) -> Result<Circumstances, Failure> {
+        let pause_tolerance = self.pause_tolerances(Some(dead)).await?.remove(&dead);
+        if !self.supports(Feature::ProvedExits) {
+            return Ok(Circumstances { pause_tolerance, witness: None });
+        }
+        let is_answer = |message| match message {
+            SessionMessage::Exit(ExitMessage::Witness(witness)) => Some(witness),
+            _ => None,
+        };
+        let witness =
+            self.request(SessionMessage::Exit(ExitMessage::WitnessRequest(dead)), is_answer).await?;
+        Ok(Circumstances { pause_tolerance, witness })
     }
 
     /// Requests the causes of the current drains, as [`pause_tolerances`](Self::pause_tolerances) requests those.

@@ -1,7 +1,8 @@
-//! The Linux socket calls that `socket2` and `rustix` do not expose.
+//! The Linux calls that `socket2` and `rustix` do not expose.
 #![allow(unsafe_code, reason = "these calls are only available through libc")]
 
-use std::os::fd::{AsRawFd, RawFd};
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::time::Duration;
 
 use socket2::Socket;
@@ -50,4 +51,40 @@ pub(super) fn unacknowledged_bytes(socket: RawFd) -> u64 {
     // SAFETY: this request only writes one `c_int` to the pointer, and `bytes` outlives the call.
     let _ = unsafe { libc::ioctl(socket, libc::TIOCOUTQ, &raw mut bytes) };
     u64::try_from(bytes).unwrap_or(0)
+}
+
+/// Reads a socket option into `value`, which must be a C type that is valid with any bytes.
+fn read_option<T>(socket: BorrowedFd<'_>, option: libc::c_int, mut value: T) -> io::Result<T> {
+    let mut length = size_of_val(&value) as libc::socklen_t;
+    // SAFETY: the kernel writes at most `length` bytes to `value`, and both outlive the call.
+    let result = unsafe {
+        libc::getsockopt(
+            socket.as_raw_fd(),
+            libc::SOL_SOCKET,
+            option,
+            (&raw mut value).cast(),
+            &raw mut length,
+        )
+    };
+    if result == 0 { Ok(value) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Returns the ID of the process that has connected a Unix socket, or 0 if this PID namespace cannot see it.
+///
+/// `rustix` reads that ID into a type that cannot be 0.
+pub(super) fn peer_pid(socket: BorrowedFd<'_>) -> io::Result<libc::pid_t> {
+    read_option(socket, libc::SO_PEERCRED, libc::ucred { pid: 0, uid: 0, gid: 0 }).map(|it| it.pid)
+}
+
+/// Returns a pidfd of the process that has connected a Unix socket. It needs Linux 6.5.
+pub(super) fn peer_pidfd(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+    let pidfd: RawFd = read_option(socket, libc::SO_PEERPIDFD, -1)?;
+    // SAFETY: the call has succeeded, so the kernel has opened this descriptor for the caller alone.
+    Ok(unsafe { OwnedFd::from_raw_fd(pidfd) })
+}
+
+/// Returns the ID of a process's session. It is 0 for a kernel thread, which `rustix` cannot return.
+pub(super) fn session_of(pid: libc::pid_t) -> Option<libc::pid_t> {
+    // SAFETY: the call takes no pointer.
+    Some(unsafe { libc::getsid(pid) }).filter(|session| *session >= 0)
 }

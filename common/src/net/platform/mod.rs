@@ -11,6 +11,10 @@ mod file_lock;
 #[cfg(target_os = "linux")]
 mod linux;
 mod log_file;
+#[cfg(not(target_os = "linux"))]
+mod no_pidfd;
+#[cfg(target_os = "linux")]
+mod pidfd;
 mod replace;
 mod text_file;
 #[cfg(unix)]
@@ -28,6 +32,10 @@ pub use allocator::trim_heaps_periodically;
 pub use file_lock::FileLock;
 pub use log_file::older_log;
 pub(super) use log_file::{is_same_file, open_log, rotate_if_full};
+#[cfg(not(target_os = "linux"))]
+pub use no_pidfd::Process;
+#[cfg(target_os = "linux")]
+pub use pidfd::Process;
 pub use replace::{regular_target, replace_file};
 pub use text_file::read_text;
 #[cfg(unix)]
@@ -127,5 +135,25 @@ pub fn lower_thread_priority() {
     {
         // Lowering the priority needs no privilege.
         let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10);
+    }
+}
+
+/// Returns whether `file` is on one of the common file systems whose locks only this kernel keeps.
+#[cfg(target_os = "linux")]
+pub fn is_on_local_file_system(file: &std::fs::File) -> bool {
+    // The magic numbers of ext2 to ext4, XFS, Btrfs, F2FS, ZFS, bcachefs, tmpfs and overlayfs.
+    const LOCAL: [u32; 8] =
+        [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1, 0xca45_1a4e, 0x0102_1994, 0x794c_7630];
+    rustix::fs::fstatfs(file).is_ok_and(|it| LOCAL.contains(&(it.f_type as u32)))
+}
+
+/// Returns the ID of the session of the process `pid`, or `None` if there is no such process. Only Linux finds one.
+pub fn session_of(pid: u32) -> Option<i32> {
+    #[cfg(target_os = "linux")]
+    return linux::session_of(pid.try_into().ok()?);
+    #[cfg(not(target_os = "linux"))]
+    {
+        let _ = pid;
+        None
     }
 }

@@ -178,6 +178,11 @@ impl Authenticator {
         self.0.is_some()
     }
 
+    /// Returns the key of the seed with this `name`, in a secure cluster.
+    pub fn seed_key(&self, name: &str) -> Option<PublicKey> {
+        lock(&self.0.as_ref()?.seeds).get(name).copied()
+    }
+
     /// Returns whether `key` belongs to one of the seeds with these `names`.
     pub fn is_seed_key(&self, key: PublicKey, names: &[String]) -> bool {
         self.0.as_ref().is_some_and(|keys| names.iter().any(|name| lock(&keys.seeds).get(name) == Some(&key)))

@@ -168,6 +168,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Silence(_)
         | SessionMessage::Operator(_)
         | SessionMessage::Problems(_)
+        | SessionMessage::Exit(_)
         | SessionMessage::SeedsRequest
         | SessionMessage::Transfer(_)
         | SessionMessage::RecordUpdated(_)

@@ -2,8 +2,8 @@
 
 use super::history::HistoryMessage;
 use super::{
-    OperatorMessage, ProblemMessage, Relay, RenewalMessage, SessionMessage, SilenceMessage, StateMessage,
-    TransferMessage,
+    ExitMessage, OperatorMessage, ProblemMessage, Relay, RenewalMessage, SessionMessage, SilenceMessage,
+    StateMessage, TransferMessage,
 };
 
 /// The direction of a [`SessionMessage`]. A message that both ends send has the class under which a seed receives it.
@@ -48,6 +48,7 @@ impl SessionMessage {
             | SessionMessage::Broadcast { .. }
             | SessionMessage::Confirm(_)
             | SessionMessage::Revoke(_)
+            | SessionMessage::Exit(ExitMessage::Report(_) | ExitMessage::WitnessRequest(_))
             | SessionMessage::Renewal(RenewalMessage::Present(_))
             | SessionMessage::Operator(OperatorMessage::PermitRequest(_)) => {
                 Class::ToSeed(RateLimit::Requests)
@@ -148,6 +149,7 @@ impl SessionMessage {
             | SessionMessage::ShardGroups(_)
             | SessionMessage::Tokens(_)
             | SessionMessage::Capacity(_)
+            | SessionMessage::Exit(ExitMessage::Witness(_))
             | SessionMessage::Renewal(RenewalMessage::Summaries(_))
             | SessionMessage::History(HistoryMessage::Answer(_))
             | SessionMessage::State(StateMessage::Digest { .. })

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Revoked};
+use super::{Cause, Revoked, Witness};
 use crate::base::limits::{CLAIM_BYTES_MAX, CLAIMS_MAX, INSTANCE_ID_BYTES_MAX};
 use crate::base::short_line::{is_short_line, short_line};
 use crate::{Address, Certainty, Epoch, Health, MemberId, PublicKey, Timestamp, Version};
@@ -48,6 +48,7 @@ impl HistoryEvent {
                 | ClusterEvent::LeasesResumed,
             )
             | EventKind::Member(_, MemberEvent::Retagged) => Version::SEVENTH,
+            EventKind::Member(_, MemberEvent::ExitProved(_)) => Version::EIGHTH,
             _ => Version::SIXTH,
         }
     }
@@ -174,6 +175,10 @@ pub enum MemberEvent {
     // ---- version 7 ----
     /// It has changed its tags on request.
     Retagged,
+
+    // ---- version 8 ----
+    /// This witness has proved that its process has ended. Its death or replacement follows in the same epoch.
+    ExitProved(Witness),
 }
 
 /// The state of an instance after a change, or its last state if it was removed.

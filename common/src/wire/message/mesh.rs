@@ -206,6 +206,10 @@ pub enum MeshMessage {
     MemberReturned(MemberId),
     /// A part of the list of problems, or of the history of outages.
     Monitor(super::MonitorMessage),
+
+    // ---- version 8 ----
+    /// A witness's report. A seed passes it to the leader, and the leader sends it before each proposal about that member.
+    Exit(Box<super::ExitReport>),
 }
 
 impl MeshMessage {
@@ -226,6 +230,7 @@ impl MeshMessage {
                 Version::SIXTH
             }
             MeshMessage::MemberReturned(_) | MeshMessage::Monitor(_) => Version::SEVENTH,
+            MeshMessage::Exit(_) => Version::EIGHTH,
             MeshMessage::Request { forwarded, .. } => forwarded.version(),
             MeshMessage::RegisterProposal(proposal) => proposal.joiner.version(),
             MeshMessage::Vote(reply) => reply.vote.subject.version(),

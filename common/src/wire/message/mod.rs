@@ -20,6 +20,7 @@ mod capacity;
 mod class;
 mod compact_change;
 mod evidence;
+mod exit;
 mod failures;
 pub mod history;
 mod joiner;
@@ -58,6 +59,7 @@ pub use capacity::{Capacity, ResourceUse};
 pub use class::{Class, RateLimit};
 pub use compact_change::CompactChange;
 pub use evidence::{Evidence, JurorVote, SeedFinding, Stages};
+pub use exit::{ExitMessage, ExitReport, ExitStatement, Witness};
 pub use failures::{Failures, GroupFailures};
 pub use joiner::Joiner;
 pub use lease::Lease;
@@ -229,9 +231,13 @@ impl Message {
                     | LinkMessage::SuspectResponse { .. }
                     | LinkMessage::SuspectUndecided { .. }
             ),
+            // A proposal must not overtake the exit that it depends on.
             Message::Mesh(message) => matches!(
                 message,
-                MeshMessage::RegisterProposal(_) | MeshMessage::DeathProposal(_) | MeshMessage::Vote(_)
+                MeshMessage::RegisterProposal(_)
+                    | MeshMessage::DeathProposal(_)
+                    | MeshMessage::Vote(_)
+                    | MeshMessage::Exit(_)
             ),
             Message::Log(_) => true,
             Message::Close(_)

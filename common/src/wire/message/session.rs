@@ -337,6 +337,10 @@ pub enum SessionMessage {
     Operator(super::OperatorMessage),
     /// Both ends: reports a member's health warnings, or requests or returns the cluster's problems.
     Problems(super::ProblemMessage),
+
+    // ---- version 8 ----
+    /// Both ends: reports the proved exit of a member, or requests or returns its witness.
+    Exit(super::ExitMessage),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -448,6 +452,7 @@ impl SessionMessage {
             | SessionMessage::Silence(_)
             | SessionMessage::Operator(_)
             | SessionMessage::Problems(_) => Version::SEVENTH,
+            SessionMessage::Exit(_) => Version::EIGHTH,
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
             SessionMessage::Topic(update) => update.topic.kind.version(),

@@ -8,6 +8,8 @@
 
 mod activity;
 mod admission;
+#[cfg(unix)]
+pub(crate) mod socket;
 mod table;
 
 use std::convert::Infallible;
@@ -36,6 +38,7 @@ use tokio_io_timeout::TimeoutWriter;
 use crate::http::access::{Endpoints, Port};
 use crate::http::candidates::{is_candidate_path, renewed_candidate};
 use crate::http::certificate::Certificate;
+use crate::http::client::Client;
 use crate::http::phase::{Dispatcher, ForeignApi};
 use crate::http::problem::Problem;
 use crate::http::registrations::is_report_path;
@@ -87,8 +90,17 @@ pub(crate) struct Server {
 impl Server {
     /// Serves the connections of `listener`. Never returns.
     pub(crate) async fn run(self, listener: TcpListener) {
+        self.serve(|| accept(&listener), RunningServer::serve_connection).await;
+    }
+
+    /// Runs `serve` for each connection from `accept`, within the limits of this port.
+    async fn serve<S, A: Future<Output = S>, F: Future<Output = ()> + Send + 'static>(
+        self,
+        accept: impl Fn() -> A,
+        serve: impl Fn(Arc<RunningServer>, S, Arc<Activity>) -> F,
+    ) {
         let (limit, grace) = match self.port {
-            Port::Http | Port::Https => (
+            Port::Http | Port::Https | Port::Socket => (
                 self.dispatcher.foreign_api().map_or(API_CONNECTIONS_MAX, ForeignApi::connections_max),
                 API_GRACE,
             ),
@@ -101,7 +113,7 @@ impl Server {
             Arc::new(RunningServer { server: self, soft_limit, admission, table: Mutex::default() });
         let mut tasks = JoinSet::new();
         loop {
-            let stream = accept(&listener).await;
+            let stream = accept().await;
             while tasks.try_join_next().is_some() {}
             while running.reaches(limit) {
                 if running.table().evict(clock.now(), grace) {
@@ -111,7 +123,7 @@ impl Server {
                 }
             }
             let activity = Activity::new(clock);
-            let task = tasks.spawn(Arc::clone(&running).serve_connection(stream, Arc::clone(&activity)));
+            let task = tasks.spawn(serve(Arc::clone(&running), stream, Arc::clone(&activity)));
             running.table().insert(activity, task);
             // Let the task read its request before further connections can replace it.
             yield_now().await;
@@ -170,10 +182,12 @@ impl RunningServer {
         let stream = Box::pin(stream);
         let served = async {
             let Some(config) = self.server.tls.as_ref().map(|it| Arc::clone(&it.borrow().config)) else {
-                return self.serve_requests(stream, ends, &activity, &leave_requested).await;
+                return self
+                    .serve_requests(stream, ends, Client::Indirect, &activity, &leave_requested)
+                    .await;
             };
             let stream = timeout(HANDSHAKE_TIMEOUT, tls::handshake(config, stream)).await??;
-            self.serve_requests(stream, ends, &activity, &leave_requested).await
+            self.serve_requests(stream, ends, Client::Indirect, &activity, &leave_requested).await
         };
         if let Err(error) = served.await {
             tracing::debug!("HTTP connection from {remote} failed: {error}");
@@ -187,12 +201,14 @@ impl RunningServer {
         self: &Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         ends: Endpoints,
+        client: Client,
         activity: &Arc<Activity>,
         leave_requested: &LeaveRequested,
     ) -> io::Result<()> {
         let service = service_fn(|mut request: Request<Incoming>| {
             let guard = activity.start_request();
             request.extensions_mut().insert(ends);
+            request.extensions_mut().insert(client.clone());
             request.extensions_mut().insert(leave_requested.clone());
             let (running, activity) = (Arc::clone(self), Arc::clone(activity));
             async move {

@@ -168,6 +168,8 @@ impl Peer {
             self.follow_cluster(other);
         }
         self.seeds.send_cluster_id(&mut self.cx, self.membership.cluster());
+        // The report of a predecessor's exit must precede the registration that replaces it.
+        self.poll_exits();
         if self.membership.is_joining() {
             self.poll_joining();
         } else {

@@ -7,6 +7,7 @@
 //! that order.
 
 mod elections;
+mod exits;
 mod instances;
 mod membership;
 mod neighbours;
@@ -76,6 +77,7 @@ impl Peer {
                 self.services.take_pending(seed);
                 self.scope.take_announced(seed);
                 self.topics.handle_session_opened(seed);
+                self.exits.handle_session_opened(seed);
                 self.seeds.handle_opened(&mut self.cx, seed);
                 // A member presents its token on each new session. A joiner reads the file when it registers.
                 if self.membership.is_member() {
@@ -144,8 +146,10 @@ impl Peer {
                     self.shard_groups.handle_lease_expired(&mut self.cx, id, shard, token);
                 }
                 CandidacyRequest::Withdraw => self.shard_groups.withdraw(id),
+                CandidacyRequest::Explain(text) => self.shard_groups.explain(id, text),
                 CandidacyRequest::Fail => self.shard_groups.fail(id),
             },
+            Input::ExitProved(report) => self.exits.insert(self.cx.now, *report),
             Input::Stop => self.handle_stop(),
         }
     }

@@ -113,7 +113,9 @@ impl Peer {
             } else {
                 self.advertisement.with_drain_cause("it is draining")
             };
-            let claims = if hands_over { Claims::single(Claims::MEMBER, &cause) } else { Claims::default() };
+            let mut claims =
+                if hands_over { Claims::single(Claims::MEMBER, &cause) } else { Claims::default() };
+            self.shard_groups.add_claims(&mut claims);
             self.send_own_request(&seeds, attempt, update, claims);
         }
     }

@@ -21,6 +21,7 @@ use coterie_common::base::limits::{
 use coterie_common::health::warnings::{
     CANDIDACY_REFUSED, CANNOT_OWN_SHARDS, RELEASE_HANGS, SHARD_FAILING, WORKER_FAILING,
 };
+use coterie_common::history::Claims;
 use coterie_common::state::record::{Record, Refusals, Topic};
 use coterie_common::state::shard_group::{FailingCandidacies, ShardTable, check_group};
 use coterie_common::wire::message::OwnAction;
@@ -49,6 +50,8 @@ pub(crate) struct ShardGroups {
     /// Whether the updates name the declined shards and the failed candidacies.
     reports_failures: bool,
     last_number: u64,
+    /// The group and the stated cause of each candidacy that is about to end, until the seeds confirm that end.
+    claims: BTreeMap<CandidacyId, (String, String)>,
     /// The record is built from the candidacies, so the sender keeps no state.
     pub(crate) sender: RecordSender<()>,
 }
@@ -116,6 +119,19 @@ impl ShardGroups {
     /// Ends a candidacy once the application has released its shards.
     pub(crate) fn withdraw(&mut self, id: CandidacyId) {
         self.candidacies.get_mut(&id).into_iter().for_each(OwnCandidacy::end);
+    }
+
+    /// Records why a candidacy is about to end.
+    pub(crate) fn explain(&mut self, id: CandidacyId, text: String) {
+        if let Some(candidacy) = self.candidacies.get(&id) {
+            self.claims.insert(id, (candidacy.topic().name.clone(), text));
+        }
+    }
+
+    /// Adds those causes to the `claims` of an update.
+    pub(crate) fn add_claims(&mut self, claims: &mut Claims) {
+        self.claims.retain(|id, _| self.candidacies.contains_key(id) || self.ending.contains_key(id));
+        self.claims.values().for_each(|(group, text)| claims.set(group, text));
     }
 
     /// Ends a candidacy whose work has failed, once the application has released its shards.

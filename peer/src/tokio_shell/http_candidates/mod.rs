@@ -15,6 +15,7 @@ use std::time::Duration;
 use coterie_common::base::clock::entropy;
 use coterie_common::base::limits::{CAMPAIGNS_PER_MEMBER_MAX, CANDIDACIES_PER_MEMBER_MAX};
 use coterie_common::base::log_event::hex;
+use coterie_common::net::platform::Process;
 use coterie_integrations::{
     CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Holding, Metric, NodeFuture,
 };
@@ -22,6 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::metrics::http_candidate_metrics;
 use super::node::Handle;
+use super::state_dir::StateDir;
 use task::{Reply, Request};
 
 /// The length of a candidate's ID. The ID authorizes a release for the client, so it must not be guessable.
@@ -37,6 +39,8 @@ pub(super) struct HttpCandidates {
 
 #[derive(Debug, Default)]
 struct Table {
+    /// Records for this peer's successor how long a client may still work.
+    state_dir: Option<StateDir>,
     entries: Mutex<BTreeMap<String, Entry>>,
     /// The number of entries. The thread of low priority reads it, and must not hold the lock that renewals need.
     count: AtomicUsize,
@@ -76,8 +80,9 @@ impl Drop for Slot {
 
 impl HttpCandidates {
     /// Creates an empty table. The candidates will run on the current runtime.
-    pub(super) fn new(peer: Handle) -> Self {
-        HttpCandidates { peer, runtime: tokio::runtime::Handle::current(), table: Arc::default() }
+    pub(super) fn new(peer: Handle, state_dir: Option<StateDir>) -> Self {
+        let table = Arc::new(Table { state_dir, ..Table::default() });
+        HttpCandidates { peer, runtime: tokio::runtime::Handle::current(), table }
     }
 
     pub(super) fn metrics(&self) -> [Metric; 3] {
@@ -128,11 +133,12 @@ impl CandidateApi for HttpCandidates {
         &self,
         target: CandidateTarget,
         ttl: Duration,
+        process: Option<Arc<Process>>,
     ) -> NodeFuture<Result<mpsc::Receiver<CandidateEvent>, CandidateError>> {
         let (reply, answer) = oneshot::channel();
         let started = self.peer.delay_leave().ok_or_else(stopping).and_then(|delay| {
             let slot = self.reserve(&target)?;
-            self.runtime.spawn(task::run(self.peer.clone(), slot, delay, target, ttl, reply));
+            self.runtime.spawn(task::run(self.peer.clone(), slot, delay, target, ttl, process, reply));
             Ok(())
         });
         Box::pin(async move {
@@ -141,8 +147,8 @@ impl CandidateApi for HttpCandidates {
         })
     }
 
-    fn renew(&self, id: &str) -> NodeFuture<Result<Duration, CandidateError>> {
-        self.ask(id, Request::Renew)
+    fn renew(&self, id: &str, sender: Option<Arc<Process>>) -> NodeFuture<Result<Duration, CandidateError>> {
+        self.ask(id, |reply| Request::Renew(sender, reply))
     }
 
     fn release(&self, id: &str, holdings: Vec<Holding>) -> NodeFuture<Result<(), CandidateError>> {

@@ -80,6 +80,11 @@ impl Renewals {
         }
     }
 
+    /// Returns the longest time that a renewal can last.
+    pub(super) fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
     pub(super) fn leased_until(&self) -> Duration {
         self.leased_until
     }

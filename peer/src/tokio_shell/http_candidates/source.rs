@@ -182,6 +182,14 @@ impl Source {
         }
     }
 
+    /// States why the candidate is about to end, for the history.
+    pub(super) fn explain(&self, text: &str) {
+        match self {
+            Source::Election(campaign) => campaign.handle.iter().for_each(|it| it.explain(text.to_owned())),
+            Source::ShardGroup(candidacy) => candidacy.handle.explain(text.to_owned()),
+        }
+    }
+
     /// Like `withdraw`, and makes the end of the candidate a failure.
     pub(super) fn fail(&mut self) {
         match self {

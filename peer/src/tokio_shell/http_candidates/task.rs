@@ -1,16 +1,20 @@
 //! The task of one candidate. It serves the client until the candidate ends, and then waits out the last renewal.
+//!
+//! If the client has declared that its work ends with its process, the exit of that process ends the wait.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coterie_common::base::clock::time_including_suspend;
 use coterie_common::base::limits::GROUP_SHARDS_MAX;
-use coterie_common::{EventLine, RejectReason};
+use coterie_common::net::platform::Process;
+use coterie_common::{EventLine, RejectReason, Rejection};
 use coterie_integrations::{CandidateError, CandidateEvent, CandidateTarget, Holding};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Slot;
 use super::renewals::Renewals;
@@ -21,23 +25,32 @@ use crate::tokio_shell::node::{DRAINED_LEADER_TIME_MAX, Handle, LeaveDelay};
 /// The number of lines that may wait for a client: a grant and a request for every shard, and as many heartbeats.
 const UNSENT_EVENTS_MAX: usize = 3 * GROUP_SHARDS_MAX as usize;
 
+/// How long after the end of its stream a client's exit is expected. An exiting process closes its connections first.
+/// Reporting the failure and the release together saves a log entry.
+const EXIT_DELAY: Duration = Duration::from_millis(250);
+
+/// The claim in the history if the exit of a client has ended its work.
+const CLIENT_EXITED: &str = "its kernel has proved the exit of the client's process";
+
 pub(super) type Reply<T> = oneshot::Sender<Result<T, CandidateError>>;
 
 /// A request of the client. If the task drops the reply, the client learns that the candidate has ended.
 #[derive(Debug)]
 pub(super) enum Request {
-    Renew(Reply<Duration>),
+    /// A renewal, with the process that has connected if that is known.
+    Renew(Option<Arc<Process>>, Reply<Duration>),
     Release(Vec<Holding>, Reply<()>),
     Withdraw(Reply<()>),
 }
 
-/// Runs a candidate. `reply` gets its stream.
+/// Runs a candidate, whose work ends with `process` if that is given. `reply` gets its stream.
 pub(super) async fn run(
     peer: Handle,
     slot: Slot,
     leave_delay: LeaveDelay,
     target: CandidateTarget,
     ttl: Duration,
+    process: Option<Arc<Process>>,
     reply: Reply<mpsc::Receiver<CandidateEvent>>,
 ) {
     let log_line = |event| {
@@ -75,6 +88,8 @@ pub(super) async fn run(
         heartbeat_at: now,
         is_stopping: false,
         leave_delay,
+        process,
+        is_recorded: false,
     };
     let Err(ending) = candidate.serve(&events).await;
     let _ = events.try_send(CandidateEvent::Lost { reason: ending.reason(), detail: ending.detail() });
@@ -97,6 +112,10 @@ struct Candidate {
     heartbeat_at: Duration,
     is_stopping: bool,
     leave_delay: LeaveDelay,
+    /// The process with which the client's work ends, if the client has declared that.
+    process: Option<Arc<Process>>,
+    /// Whether the state directory says that the client may be working.
+    is_recorded: bool,
 }
 
 impl Candidate {
@@ -118,8 +137,8 @@ impl Candidate {
                 deadline = self.leave_delay.stop_requested(), if !self.is_stopping => {
                     self.handle_stop(events, deadline)?;
                 }
-                Some(request) = self.slot.requests.recv() => self.handle_request(request)?,
-                change = self.source.next() => self.handle_change(events, change)?,
+                Some(request) = self.slot.requests.recv() => self.handle_request(request).await?,
+                change = self.source.next() => self.handle_change(events, change).await?,
                 () = sleep(pause) => {}
             }
         }
@@ -156,9 +175,30 @@ impl Candidate {
         }
     }
 
-    fn handle_change(&mut self, events: &Events, change: Change) -> Result<(), Ending> {
+    /// Makes this peer's successor wait for the client. Call it before the client may act within a lease.
+    async fn record_work(&mut self) -> Result<(), Ending> {
+        if let Some(state_dir) = self.slot.table.state_dir.as_ref().filter(|_| !self.is_recorded) {
+            state_dir.start_work(self.slot.number, self.renewals.ttl()).await.map_err(|error| {
+                let detail = format!("the peer cannot write to its state directory: {error}");
+                Ending::Rejected(Rejection::new(RejectReason::Limit, detail))
+            })?;
+            self.is_recorded = true;
+        }
+        Ok(())
+    }
+
+    /// Records that the client has stopped its work. A peer that exits before that must leave the record as it is.
+    fn record_idle(&mut self) {
+        self.is_recorded = false;
+        self.slot.table.state_dir.iter().for_each(|it| it.end_work(self.slot.number));
+    }
+
+    async fn handle_change(&mut self, events: &Events, change: Change) -> Result<(), Ending> {
         match change {
             Change::Granted { holdings, needs_lease } => {
+                if needs_lease {
+                    self.record_work().await?;
+                }
                 // The client applies its deadline to the new tokens too. A renewal from before the cluster had leases
                 // may be too long for them.
                 if needs_lease && self.lease_end().is_none_or(|end| self.renewals.outlasts(end)) {
@@ -180,9 +220,12 @@ impl Candidate {
         }
     }
 
-    fn handle_request(&mut self, request: Request) -> Result<(), Ending> {
+    async fn handle_request(&mut self, request: Request) -> Result<(), Ending> {
         match request {
-            Request::Renew(reply) => drop(reply.send(Ok(self.renew()?))),
+            Request::Renew(sender, reply) => {
+                self.check_declaration(sender.as_deref());
+                let _ = reply.send(Ok(self.renew().await?));
+            }
             Request::Release(holdings, reply) => {
                 let _ = reply.send(self.release(&holdings));
                 // Many releases can keep a client from its heartbeats for a long time.
@@ -197,7 +240,16 @@ impl Candidate {
         Ok(())
     }
 
-    fn renew(&mut self) -> Result<Duration, Ending> {
+    /// Cancels the declaration if another process renews, because that one may be doing the work.
+    fn check_declaration(&mut self, sender: Option<&Process>) {
+        self.process.take_if(|declared| !sender.is_some_and(|it| declared.is_same_and_running(it)));
+    }
+
+    async fn renew(&mut self) -> Result<Duration, Ending> {
+        // The cluster may have got leases since the grant.
+        if !self.held.is_empty() && self.lease_end().is_some() {
+            self.record_work().await?;
+        }
         let now = self.check_deadline()?;
         // Read the lease before the states. After a loss, the core waits only for the leases from before that loss.
         let lease_end = self.lease_end();
@@ -226,12 +278,21 @@ impl Candidate {
         }
         if self.held.is_empty() {
             self.renewals.handle_all_released();
+            self.record_idle();
         }
         Ok(())
     }
 
     /// Keeps what the client holds, until it has released that or its last renewal within a lease has run out.
     async fn finish(mut self, ending: &Ending, log_line: EventLine) {
+        let exit_delay =
+            if *ending == Ending::Closed { self.remaining_wait().min(EXIT_DELAY) } else { Duration::ZERO };
+        let is_proved = self.process.is_some()
+            && !exit_delay.is_zero()
+            && timeout(exit_delay, exited(self.process.clone())).await.is_ok();
+        if is_proved {
+            self.source.explain(CLIENT_EXITED);
+        }
         if ending.is_failure() && !self.is_stopping {
             self.source.fail();
         } else {
@@ -241,7 +302,17 @@ impl Candidate {
             self.slot.table.expired.fetch_add(1, Ordering::Relaxed);
         }
         let log_line = log_line.with("reason", ending.reason()).with("held", self.held.len());
-        self.peer.log(log_line.with("wait_ms", millis(self.remaining_wait()))).await;
+        let wait = if is_proved { Duration::ZERO } else { self.remaining_wait() };
+        let log_line = log_line.with("wait_ms", millis(wait));
+        self.peer.log(if is_proved { log_line.with("exit", "proved") } else { log_line }).await;
+        if !is_proved {
+            self.wait_for_client().await;
+        }
+        self.record_idle();
+    }
+
+    /// Waits until the client can no longer be working.
+    async fn wait_for_client(&mut self) {
         let mut is_exiting = false;
         while !self.remaining_wait().is_zero() {
             let (pause, until) = (self.remaining_wait(), self.renewals.leased_until());
@@ -255,10 +326,11 @@ impl Candidate {
             tokio::select! {
                 biased;
                 Some(request) = self.slot.requests.recv() => match request {
-                    Request::Renew(_) => {}
+                    Request::Renew(sender, _) => self.check_declaration(sender.as_deref()),
                     Request::Release(holdings, reply) => drop(reply.send(self.release(&holdings))),
                     Request::Withdraw(reply) => return drop(reply.send(Ok(()))),
                 },
+                () = exited(self.process.clone()) => return self.source.explain(CLIENT_EXITED),
                 () = sleep(pause) => {}
                 () = cannot_wait, if !is_exiting => {
                     is_exiting = true;
@@ -274,6 +346,14 @@ impl Candidate {
             return Duration::ZERO;
         }
         self.renewals.leased_until().saturating_sub(time_including_suspend())
+    }
+}
+
+/// Waits until `process` has ended. Never completes without one.
+async fn exited(process: Option<Arc<Process>>) {
+    match process {
+        Some(process) => process.ended().await,
+        None => std::future::pending().await,
     }
 }
 

@@ -153,6 +153,12 @@ impl CandidacyHandle {
         let _ = self.requests.send((self.id, CandidacyRequest::Withdraw));
     }
 
+    /// States why the candidacy is about to end. Every member can read the text in the history.
+    #[cfg(feature = "cli")]
+    pub(crate) fn explain(&self, text: String) {
+        let _ = self.requests.send((self.id, CandidacyRequest::Explain(text)));
+    }
+
     /// Like [`withdraw`](Self::withdraw), and reports to the seeds that the work has failed. Only the first end counts.
     pub(crate) fn fail(&self) {
         let _ = self.requests.send((self.id, CandidacyRequest::Fail));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use coterie_common::health::warnings::Warning;
 use coterie_common::net::Stream;
 use coterie_common::net::tcp::Bound;
-use coterie_common::wire::message::{LinkMessage, Rumor};
+use coterie_common::wire::message::{ExitReport, ExitStatement, LinkMessage, Rumor};
 use coterie_common::{
     Address, Catalog, Change, Epoch, Finding, Histogram, HostEvidence, Incarnation, MemberId, Tags, Token,
     View, Wire,
@@ -129,6 +129,7 @@ pub struct Handle {
     services: Services,
     local_address: watch::Receiver<SocketAddr>,
     member_address: watch::Receiver<Address>,
+    exit_statement: watch::Receiver<Option<ExitStatement>>,
 }
 
 impl Handle {
@@ -138,6 +139,7 @@ impl Handle {
         events: broadcast::Sender<PeerEvent>,
         local_address: watch::Receiver<SocketAddr>,
         member_address: watch::Receiver<Address>,
+        exit_statement: watch::Receiver<Option<ExitStatement>>,
         services: Services,
     ) -> (Self, CampaignTable, CandidacyTable, TopicTable) {
         let active_until = ActiveUntil::default();
@@ -156,6 +158,7 @@ impl Handle {
             services,
             local_address,
             member_address,
+            exit_statement,
         };
         (handle, campaign_table, candidacy_table, topic_table)
     }
@@ -238,6 +241,18 @@ impl Handle {
     /// Returns the address at which the other nodes reach the peer now.
     pub fn member_address(&self) -> Address {
         *self.member_address.borrow()
+    }
+
+    /// Returns a receiver of the exit statement of this peer's latest membership. It closes when the peer stops.
+    ///
+    /// Whoever has the statement can end the wait for this member's lease. Give it only to a witness.
+    pub fn exit_statement(&self) -> watch::Receiver<Option<ExitStatement>> {
+        self.exit_statement.clone()
+    }
+
+    /// Reports to the seeds that another member's process has ended. Call it only if the kernel has proved that.
+    pub async fn report_exit(&self, report: ExitReport) {
+        let _ = self.node_events.send(NodeEvent::Input(Input::ExitProved(Box::new(report)))).await;
     }
 
     /// Makes the peer join again at `address`, as a new member. `listener` replaces the peer's listener.

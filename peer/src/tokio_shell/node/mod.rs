@@ -38,7 +38,7 @@ use coterie_common::net::tcp::{self, Bound};
 use coterie_common::net::{
     Authenticator, ConnectionEvent, EventLog, EventLogOptions, Outbox, Prober, Timer, listener,
 };
-use coterie_common::wire::message::{ClusterId, Credentials};
+use coterie_common::wire::message::{ClusterId, Credentials, ExitStatement};
 use coterie_common::{Address, EventLine, Instant, MemberId, Role, RunId, Timestamp, View, Wire, majority};
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -253,6 +253,7 @@ struct Node {
     local_address: watch::Sender<SocketAddr>,
     /// The address at which the other nodes reach the peer.
     member_address: watch::Sender<Address>,
+    exit_statement: watch::Sender<Option<ExitStatement>>,
     inbox: Queue<(ConnectionKey, ConnectionEvent)>,
     gossip: GossipQueue,
     node_events: Queue<NodeEvent>,
@@ -279,6 +280,7 @@ impl Node {
         let node_events = mpsc::channel(INBOX_FRAMES_MAX);
         let local_address = watch::Sender::new(tcp::local_dial_address(listener.local_addr()?));
         let member_address = watch::Sender::new(options.address);
+        let exit_statement = watch::Sender::new(None);
         let accepting = accept_on(listener, &options.auth, &node_events.0)?;
         let events = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
         let broadcasts = mpsc::channel(QUEUED_BROADCASTS_MAX);
@@ -289,6 +291,7 @@ impl Node {
             events.clone(),
             local_address.subscribe(),
             member_address.subscribe(),
+            exit_statement.subscribe(),
             services_handle,
         );
         let activity = ActivityClock::new(handle.active_until().clone(), &clock);
@@ -328,6 +331,7 @@ impl Node {
             _accepting: accepting,
             local_address,
             member_address,
+            exit_statement,
             inbox: mpsc::channel(INBOX_FRAMES_MAX),
             gossip: mpsc::unbounded_channel(),
             node_events,
@@ -525,6 +529,17 @@ impl Node {
         }
         if std::mem::replace(&mut self.run_id, self.core.run_id()) != self.core.run_id() {
             self.rotate_key();
+        }
+        self.publish_exit_statement();
+    }
+
+    /// Signs a new statement after each admission, and after a recovery has renamed the cluster.
+    fn publish_exit_statement(&self) {
+        let (Some(cluster), Some(member)) = (self.core.cluster(), self.core.member()) else { return };
+        let is_current =
+            |it: &ExitStatement| (it.cluster, it.member, it.run_id) == (cluster, member, self.run_id);
+        if !self.exit_statement.borrow().as_ref().is_some_and(is_current) {
+            self.exit_statement.send_replace(Some(ExitStatement::new(cluster, member, &self.core.key())));
         }
     }
 }

@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 
 use super::WrapArgs;
 use crate::tokio_shell::Handle;
+use crate::tokio_shell::state_dir::StateDir;
 
 /// A command, which cannot exist here.
 pub(in crate::tokio_shell) enum Launcher {}
@@ -46,6 +47,7 @@ impl Wrapper {
         _: &Handle,
         _: JoinHandle<Result<(), Failure>>,
         _: &Registrations,
+        _: Option<StateDir>,
         _: impl FnOnce(),
         _: impl Future<Output = ()>,
     ) -> Result<u8, Failure> {

@@ -6,6 +6,7 @@
 //! | exits with status 0 | leaves |
 //! | is stopped, after a signal to the peer | drains first, and leaves afterwards |
 
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 use super::WrapArgs;
 use crate::core::ServiceNotes;
 use crate::tokio_shell::Handle;
+use crate::tokio_shell::state_dir::StateDir;
 
 /// The default of `--drain-time` for a peer with services. It lets load balancers that poll every second catch up.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
@@ -69,11 +71,12 @@ impl Wrapper {
         peer: &Handle,
         mut running: JoinHandle<Result<(), Failure>>,
         registrations: &Registrations,
+        state_dir: Option<StateDir>,
         stop_checks: impl FnOnce(),
         finish: impl Future<Output = ()>,
     ) -> Result<u8, Failure> {
         let Wrapper { launcher, args, signals } = self;
-        let mut command = match Child::start(&launcher, args.kill_mode, signals).await {
+        let mut command = match Child::start(&launcher, args.kill_mode, signals, state_dir.as_ref()).await {
             Ok(command) => command,
             Err(error) => {
                 leave(peer, &mut running).await?;
@@ -218,10 +221,25 @@ struct Child {
 }
 
 impl Child {
-    async fn start(launcher: &Launcher, kill_mode: KillMode, signals: Signals) -> std::io::Result<Self> {
-        let mut group = Group::spawn(launcher.command()?, kill_mode)?;
+    async fn start(
+        launcher: &Launcher,
+        kill_mode: KillMode,
+        signals: Signals,
+        state_dir: Option<&StateDir>,
+    ) -> std::io::Result<Self> {
+        let lock = match state_dir {
+            Some(state_dir) => Some(state_dir.start_command().await?),
+            None => None,
+        };
+        let mut group = Group::spawn(launcher.command()?, kill_mode, lock.as_ref().map(AsFd::as_fd))?;
         group.progress_from(Progress::Starting).await;
-        match supervise(&group).await {
+        let supervised = async {
+            if let Some(state_dir) = state_dir {
+                state_dir.set_command_group(group.id().as_raw_nonzero().get().unsigned_abs()).await?;
+            }
+            supervise(&group).await
+        };
+        match supervised.await {
             Ok(supervisor) => {
                 group.signal(Signal::CONT);
                 Ok(Child { group, supervisor: Some(supervisor), signals, is_stopping: false })

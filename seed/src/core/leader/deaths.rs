@@ -169,6 +169,18 @@ impl Deaths {
         starts_now.then(|| self.proposal(registry, dead))
     }
 
+    /// Makes another round of an undecided ballot due now, because the member's exit is proved.
+    pub(crate) fn repeat_after_exit(&mut self, now: Instant, dead: MemberId) {
+        if self.is_undecided(dead)
+            && let Some(open) = self.open.get_mut(&dead)
+        {
+            open.state = BallotState::Waiting(now);
+            if !open.cause.is_break() {
+                open.cause = Cause::ConnectionLost;
+            }
+        }
+    }
+
     fn is_queue_empty(&self) -> bool {
         !self.open.values().any(|open| matches!(open.state, BallotState::Waiting(_)))
     }

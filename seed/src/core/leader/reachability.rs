@@ -4,13 +4,13 @@
 //! death, so it needs no further probe and has the same rate limits. A ballot that clears a mark asks for new probes,
 //! because a vote on a death also counts the member's own messages as an answer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::{DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX};
 use coterie_common::wire::message::{BallotId, Reachability, ReachabilityProposal, VoteReply};
-use coterie_common::{Backoff, Instant, MemberId};
+use coterie_common::{Backoff, Feature, Instant, MemberId};
 
 use super::deaths::{DEATHS_WAIT, Deaths};
 use crate::core::ballot::{Ballot, BallotNumbers, Verdict};
@@ -23,12 +23,16 @@ use crate::core::registry::Registry;
 const CLEARING_BACKOFF: Knob<(Duration, Duration)> =
     Knob::new("CLEARING_BACKOFF", (Duration::from_millis(250), Duration::from_secs(4)));
 
+/// How long a mark that withdraws no instance waits after a broken connection. A witness usually proves the exit within
+/// this time, and the crash then costs one entry, as it does without leases.
+const WITNESS_TIME: Duration = Duration::from_millis(100);
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReachabilityBallots {
     /// The ballots that have not timed out. Rounds may overlap, so that the vote of a distant seed still counts.
     open: BTreeMap<(MemberId, BallotId), (Reachability, Ballot)>,
-    /// The ballots of `open` that have passed, and wait for an entry.
-    passed: BTreeSet<(MemberId, BallotId)>,
+    /// The ballots of `open` that have passed, each with the time from which it may get an entry.
+    passed: BTreeMap<(MemberId, BallotId), Instant>,
     /// The members with a proposed change, and until when no other is proposed.
     proposed: BTreeMap<MemberId, Instant>,
     /// When each marked member is probed next.
@@ -61,7 +65,11 @@ impl ReachabilityBallots {
             && ballot.vote(cx.now, reply)
             && ballot.verdict(cx.now) == Verdict::Passed
         {
-            self.passed.insert(key);
+            let waits = !change.is_reachable
+                && registry.version().supports(Feature::ProvedExits)
+                && !deaths.is_undecided_on_silence(change.member)
+                && !registry.has_instances(change.member);
+            self.passed.entry(key).or_insert(if waits { cx.now + WITNESS_TIME } else { cx.now });
         }
     }
 
@@ -69,13 +77,13 @@ impl ReachabilityBallots {
     pub(crate) fn propose_passed(&mut self, cx: &mut Context, registry: &Registry, deaths: &Deaths) {
         let age_max = cx.config.timeouts().scale(EVIDENCE_AGE_MAX.get());
         let (each, max) = DEATHS_WAIT.get();
-        if self.passed.is_empty()
+        if self.passed.values().all(|from| cx.now < *from)
             || !self.entries.try_send(cx.now, each, max.min(age_max / 4), registry.members().len())
         {
             return;
         }
         let mut records = Vec::new();
-        for key @ (member, id) in std::mem::take(&mut self.passed) {
+        for (key @ (member, id), _) in self.passed.extract_if(.., |_, from| *from <= cx.now) {
             let Some((change, ballot)) = self.open.remove(&key) else { continue };
             if change == registry.marks().next_change(member)
                 && (change.is_reachable || deaths.is_undecided(member))
@@ -164,7 +172,8 @@ impl ReachabilityBallots {
 
     /// Returns when the passed ballots may be proposed.
     pub(super) fn deadline(&self) -> Instant {
-        self.entries.deadline()
+        let first = self.passed.values().min();
+        first.map_or(self.entries.deadline(), |from| self.entries.next().max(*from))
     }
 }
 

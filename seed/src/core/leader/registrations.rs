@@ -302,8 +302,18 @@ impl Registrations {
 
     /// Returns whether an open ballot is about a join that would replace `member`.
     pub(super) fn replaces(&self, member: MemberId) -> bool {
+        self.replacing(member).next().is_some()
+    }
+
+    /// Returns those of these ballots that have no entry yet.
+    pub(crate) fn unproposed_replacing(&self, member: MemberId) -> Vec<BallotId> {
+        self.replacing(member).filter(|(_, open)| open.stage != Stage::Proposed).map(|(id, _)| *id).collect()
+    }
+
+    fn replacing(&self, member: MemberId) -> impl Iterator<Item = (&BallotId, &RegistrationBallot)> {
         let at_address = self.by_joiner.range((member.address, RunId(0))..=(member.address, RunId(u64::MAX)));
-        at_address.filter_map(|(_, id)| self.open.get(id)).any(|open| open.replaces == member.incarnation)
+        let ballots = at_address.filter_map(|(_, id)| self.open.get_key_value(id));
+        ballots.filter(move |(_, open)| open.replaces == member.incarnation)
     }
 
     /// Returns the next ballot that is due for a retry, has timed out or is closed. It may return a proposed ballot,

@@ -40,6 +40,7 @@ impl Seed {
                 self.voter.handle_reachability_proposal(&mut self.cx, &self.registry, from, proposal);
             }
             MeshMessage::Monitor(message) => self.handle_monitor_message(from, message),
+            MeshMessage::Exit(report) => _ = self.handle_exit(&report),
             MeshMessage::MemberReturned(member) => self.handle_member_returned(member),
             // A seed may send only its own vote.
             MeshMessage::Vote(reply) if reply.vote.seed != from => self.cx.count(Counter::VotesOfOthers),
@@ -282,7 +283,7 @@ impl Seed {
             if seed == self.leadership.me() {
                 self.handle_proposal(seed, proposal.clone());
             } else {
-                self.cx.send_to_seed(seed, proposal.clone().into());
+                self.send_proposal_to(seed, proposal.clone());
             }
         }
     }
@@ -290,7 +291,7 @@ impl Seed {
     /// Resends the proposals on which `seed` has not voted, because they or the votes may have been lost.
     pub(super) fn resend_proposals(&mut self, seed: SeedId) {
         for proposal in self.leader.proposals_to(&self.registry, seed) {
-            self.cx.send_to_seed(seed, proposal.into());
+            self.send_proposal_to(seed, proposal);
         }
     }
 

@@ -12,8 +12,8 @@
 //! Three things remove a member that did not ask to leave: its death, a join at its address, and a revocation. Each
 //! needs a majority of the seeds, and so does a lease. A seed that wants to support a removal first stops renewing its
 //! grant and then waits until the grant has ended. No probe result shortens the wait, because a firewall or a proxy can
-//! forge a refused connection and a closed session. A vote to end a member's campaigns (`lease_lapse`) follows the same
-//! rules. `withholding` applies them to the votes.
+//! forge a refused connection and a closed session. Only the member's own kernel can (`exits`). A vote to end a
+//! member's campaigns (`lease_lapse`) follows the same rules. `withholding` applies them to the votes.
 
 use std::time::Duration;
 

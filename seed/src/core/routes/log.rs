@@ -223,6 +223,7 @@ impl Seed {
     fn handle_member_removed(&mut self, id: MemberId, index: u64) {
         self.presence.record_removal(self.cx.now, id);
         self.voter.handle_member_removed(id);
+        self.cx.exits.forget(id);
         if let Some(closed) = self.leader.deaths.close(id) {
             self.reply_to_all(closed.requests, &Answer::Recorded { index });
         }
@@ -423,6 +424,7 @@ impl Seed {
         let name = self.leadership.name(&self.registry, leader);
         self.cx.log(EventLine::new("LEADER").with("leader", name).with("term", term));
         self.leadership.poll_bootstrap(&mut self.cx, &self.registry);
+        self.resend_exits();
         self.resend_requests();
         self.resend_lease_queries();
     }
@@ -448,6 +450,7 @@ impl Seed {
         self.leadership.propose_keys(&mut self.cx, &self.registry);
         if self.leadership.leader() == Some(seed) {
             self.presence.schedule_full_report();
+            self.resend_exits();
             self.resend_requests();
             self.resend_lease_queries();
         }

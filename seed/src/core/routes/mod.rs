@@ -5,7 +5,7 @@
 //! | Clients | `session`, `rate_limits`, `queries`, `records`, `elections`, `versions` |
 //! | Other seeds and probes | `ballot`, `withholding`, `reachability`, `round_trips` |
 //! | Raft | `log`, `seed_set` |
-//! | Leases | `lease`, `lease_lapse` |
+//! | Leases | `lease`, `lease_lapse`, `exits` |
 //! | Credentials | `tokens`, `token_renewal`, `revocation`, `operators` |
 //! | Backups, restores and limits | `backup`, `rejoin_period`, `capacity` |
 //! | The cluster's present health | `health_check`, `monitor`, `unserved_work`, `state_digests` |
@@ -18,6 +18,7 @@ mod backup;
 mod ballot;
 mod capacity;
 mod elections;
+mod exits;
 mod health_check;
 mod history;
 mod lease;

@@ -5,7 +5,7 @@
 
 use coterie_common::base::limits::{REQUESTS_PER_SECOND, VIEWS_PER_SECOND};
 use coterie_common::history::HistoryMessage;
-use coterie_common::wire::message::{CloseReason, RateLimit, SessionMessage};
+use coterie_common::wire::message::{CloseReason, ExitMessage, RateLimit, SessionMessage};
 use coterie_common::{RejectReason, Rejection};
 
 use crate::core::effect::SessionId;
@@ -64,7 +64,10 @@ impl Seed {
         match message {
             // The death report follows a hint.
             SessionMessage::Hint { .. } => self.cx.count(Counter::HintsDropped),
-            SessionMessage::Report(_) | SessionMessage::Own(_) | SessionMessage::Renewal(_) => {
+            SessionMessage::Report(_)
+            | SessionMessage::Own(_)
+            | SessionMessage::Renewal(_)
+            | SessionMessage::Exit(ExitMessage::Report(_)) => {
                 self.cx.count(Counter::RequestsDropped);
             }
             SessionMessage::Register(joiner) => {

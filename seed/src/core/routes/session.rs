@@ -146,6 +146,7 @@ impl Seed {
             SessionMessage::Silence(message) => self.handle_silence_message(id, &message),
             SessionMessage::Operator(message) => self.handle_operator_message(id, message),
             SessionMessage::Problems(message) => self.handle_problem_message(id, &message),
+            SessionMessage::Exit(message) => self.handle_exit_message(id, message),
             SessionMessage::SeedsRequest => self.handle_seeds_request(id),
             SessionMessage::TokensRequest => self.handle_tokens_request(id),
             SessionMessage::EnableLargeViews => self.handle_enable_large_views(id),

@@ -6,7 +6,8 @@
 //! | `LeaseGranted` | An active member keeps its place and its work | A death, a replacing join and a lapse | The seed stops renewing its grant |
 //!
 //! Every vote passes through `withhold_if_early` before it is signed. A withheld vote counts as an abstention, and the
-//! leader repeats the ballot. A revocation has no ballot, so `revocation` waits for the grant by itself.
+//! leader repeats the ballot. A revocation has no ballot, so `revocation` waits for the grant by itself. Only a proved
+//! exit (`exits`) ends the wait for a grant early.
 
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ impl Seed {
         let tolerance = self.voter.pause_tolerance(&self.cx, &self.registry, member);
         if silent_for.zip(tolerance).is_some_and(|(time, tolerance)| is_tolerated(time, tolerance)) {
             Some(RejectReason::PauseTolerance)
-        } else if self.has_granted(member) {
+        } else if self.has_granted(member) && self.cx.exits.get(member).is_none() {
             Some(RejectReason::LeaseGranted)
         } else {
             None

@@ -1,7 +1,7 @@
 //! The format number that every store records.
 //!
-//! The format follows the highest cluster version of the entries and the snapshot in the store: versions 1 to 7 are
-//! formats 5 to 11. It changes in the transaction that changes the contents. An older release can therefore
+//! The format follows the highest cluster version of the entries and the snapshot in the store: versions 1 to 8 are
+//! formats 5 to 12. It changes in the transaction that changes the contents. An older release can therefore
 //! open the store exactly as long as it can read everything in it.
 
 use std::io;

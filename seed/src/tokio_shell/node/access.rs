@@ -10,7 +10,7 @@
 use coterie_common::base::clock::wall;
 use coterie_common::history::Actor;
 use coterie_common::wire::message::{
-    Class, Credentials, Joiner, OperatorMessage, ProblemMessage, SessionMessage,
+    Class, Credentials, ExitMessage, Joiner, OperatorMessage, ProblemMessage, SessionMessage,
 };
 use coterie_common::{Message, PublicKey, RejectReason, Rejection, Token};
 
@@ -183,6 +183,7 @@ impl Access<'_> {
             | SessionMessage::Silence(_)
             | SessionMessage::Operator(_)
             | SessionMessage::Problems(ProblemMessage::Request | ProblemMessage::List(_))
+            | SessionMessage::Exit(ExitMessage::WitnessRequest(_))
             | SessionMessage::SeedsRequest
             | SessionMessage::StatusRequest => match self.admit_reader(connection) {
                 Ok(()) => {
@@ -213,6 +214,8 @@ impl Access<'_> {
             | SessionMessage::Renewal(_)
             | SessionMessage::Transfer(_)
             | SessionMessage::Problems(ProblemMessage::Warnings(_))
+            // The core checks the member's signature in it. A supervisor has no other credential.
+            | SessionMessage::Exit(ExitMessage::Report(_))
             // These affect only the sender's session.
             | SessionMessage::Cluster(_)
             | SessionMessage::SilenceMax(_)

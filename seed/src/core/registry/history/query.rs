@@ -2,9 +2,10 @@
 
 use coterie_common::history::{
     ClusterEvent, EventCause, EventKind, Gap, HistoryEvent, HistoryPart, HistoryQuery, HistorySubject,
-    Moment, ShardsChange,
+    MemberEvent, Moment, ShardsChange,
 };
 use coterie_common::wire::codec::from_bytes;
+use coterie_common::wire::message::Witness;
 use coterie_common::{Address, MemberId};
 
 use super::{Class, History, OUTAGES, Stream};
@@ -66,6 +67,20 @@ impl Registry {
             HistorySubject::Shards(name, Some(shard)) => self.records.shard_owner(name, *shard),
             _ => None,
         }
+    }
+
+    /// Returns the witness that has proved the exit of `dead`, while the seeds keep the evidence and the event.
+    pub fn witness_of(&self, dead: MemberId) -> Option<Witness> {
+        let epoch = self.deaths.iter().rfind(|it| it.record.dead == dead)?.epoch;
+        let events = self.history.logs[Class::Members as usize].streams.get("")?.events();
+        events.filter(|(moment, _)| moment.epoch == epoch).find_map(|(_, bytes)| {
+            match from_bytes::<HistoryEvent>(bytes).ok()?.kind {
+                EventKind::Member(member, MemberEvent::ExitProved(witness)) if member == dead => {
+                    Some(witness)
+                }
+                _ => None,
+            }
+        })
     }
 
     /// Returns the number of events that a query of `subject` reads.

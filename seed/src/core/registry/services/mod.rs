@@ -204,6 +204,12 @@ impl Registry {
         self.services.records.get(&member).map(|record| (record.epoch, &record.update))
     }
 
+    /// Returns whether `member` has an advertised service or a registered instance.
+    pub(crate) fn has_instances(&self, member: MemberId) -> bool {
+        !self.registered_by(member).is_empty()
+            || self.services_of(member).is_some_and(|(_, it)| !it.advertisement.services.is_empty())
+    }
+
     /// Returns the epoch of the last update that made an instance unavailable.
     pub fn last_withdrawal(&self) -> Epoch {
         self.services.withdrawn

@@ -53,7 +53,7 @@ pub(super) fn entry(entry: old::Entry) -> Result<Entry, String> {
         }
         old::Body::Deaths(records) => Body::Deaths(records.iter().map(death_record).collect()),
     };
-    Ok(Entry { version: Version::FIRST, at: Timestamp::default(), body })
+    Ok(Entry { version: Version::FIRST, ..Entry::new(body) })
 }
 
 pub(super) fn seed_records(seeds: BTreeMap<u64, old::SeedRecord>) -> BTreeMap<SeedId, SeedRecord> {

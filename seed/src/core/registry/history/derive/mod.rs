@@ -58,6 +58,7 @@ impl Recorder<'_> {
                 let successor = MemberId { incarnation: Incarnation(self.moment.epoch.0), ..member };
                 EventCause::Member(successor, MemberEvent::Joined)
             }
+            (MemberEvent::ExitProved(_), _) => EventCause::Seeds,
             (_, Body::Join { .. } | Body::Own(_)) => EventCause::Own,
             (_, Body::Revoke(_)) => EventCause::Operator,
             _ => EventCause::Seeds,
@@ -144,7 +145,15 @@ impl Registry {
         if let Some((event, cause)) = of_cluster {
             recorder.push(EventKind::Cluster(event), cause, &[]);
         }
-        for_each_member_event(body, outcome, |member, event| recorder.push_member(member, event, body));
+        let exits = if self.version.supports(Feature::ProvedExits) { entry.exits() } else { BTreeMap::new() };
+        for_each_member_event(body, outcome, |member, event| {
+            if let (Some(witness), MemberEvent::Died(..) | MemberEvent::Replaced) =
+                (exits.get(&member), event)
+            {
+                recorder.push_member(member, MemberEvent::ExitProved(*witness), body);
+            }
+            recorder.push_member(member, event, body);
+        });
         // A program's own changes of its tags have no claim.
         if let Some(OwnRequest { action: OwnAction::Update(update), claims, .. }) = request
             && self.version.supports(Feature::Operators)

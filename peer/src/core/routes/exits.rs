@@ -1,0 +1,22 @@
+//! Sends the reports of the exits that this peer has witnessed.
+
+use coterie_common::wire::message::{ExitMessage, SessionMessage};
+use coterie_common::{Feature, Message};
+
+use crate::core::Peer;
+
+impl Peer {
+    /// Sends the reports that are due. It needs no membership, because a successor's join waits for its report.
+    pub(super) fn poll_exits(&mut self) {
+        if self.exits.is_empty() {
+            return;
+        }
+        let is_recent = |seed: &_| self.seeds.version_of(*seed).supports(Feature::ProvedExits);
+        let seeds: Vec<_> = self.seeds.open().filter(is_recent).collect();
+        let (cluster, view) = (self.membership.cluster(), self.membership.view());
+        for (seed, report) in self.exits.poll(self.cx.now, &seeds, cluster, view) {
+            let message = SessionMessage::Exit(ExitMessage::Report(Box::new(report)));
+            self.seeds.send(&mut self.cx, seed, Message::Session(message));
+        }
+    }
+}

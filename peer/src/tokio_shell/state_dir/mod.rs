@@ -1,0 +1,244 @@
+//! The directory of `--state-dir`, in which a peer leaves its exit statement for its successor.
+//!
+//! A peer holds an exclusive lock on `peer.lock` until its process ends. A successor that gets this lock therefore knows
+//! that the peer has ended. It reports that as soon as no client of that peer can still be working.
+
+mod kernel;
+mod record;
+
+use std::collections::BTreeMap;
+use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
+use std::io::{self, Read, Seek, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use coterie_common::net::Failure;
+use coterie_common::wire::message::{ExitReport, ExitStatement, Witness};
+use coterie_supervision::child::is_gone;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use super::node::Handle;
+use kernel::{name_file, name_lock};
+use record::{HEADER, Record};
+
+const LOCK_FILE: &str = "peer.lock";
+const COMMAND_LOCK_FILE: &str = "command.lock";
+const REGISTRATIONS_FILE: &str = "registrations.json";
+
+/// How long a starting peer waits for a killed predecessor to end, and then for its command.
+const ENDING_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The interval between the checks in that time.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// A locked state directory.
+#[derive(Clone, Debug)]
+pub(super) struct StateDir(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    path: PathBuf,
+    /// The lock file, or `None` if its lock proves nothing. A thread holds this mutex while it writes.
+    file: Option<Mutex<File>>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The record without the current run. Its exits are proved, so they stay valid if this peer crashes too.
+    record: Record,
+    own: Option<ExitStatement>,
+    /// The TTL of each HTTP candidate that holds work, by its number.
+    working: BTreeMap<u64, Duration>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Polls `condition` for at most `ENDING_TIME_MAX`, and returns its first result.
+async fn wait_for<T>(mut condition: impl FnMut() -> Option<T>) -> Option<T> {
+    let found = async {
+        loop {
+            match condition() {
+                Some(result) => return result,
+                None => sleep(POLL_INTERVAL).await,
+            }
+        }
+    };
+    timeout(ENDING_TIME_MAX, found).await.ok()
+}
+
+/// Opens a file that only this user can read, and creates it if necessary.
+fn open_private(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.read(true).write(true).create(true).truncate(false).open(path)
+}
+
+/// Creates and locks the directory. Returns the lock file and its text.
+async fn lock_directory(path: &Path) -> Result<(File, String), String> {
+    let mut builder = DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(path).map_err(|error| format!("cannot create the directory: {error}"))?;
+    let unusable = |error: io::Error| format!("cannot use {LOCK_FILE}: {error}");
+    let file = open_private(&path.join(LOCK_FILE)).map_err(unusable)?;
+    let locked = wait_for(|| match file.try_lock() {
+        Err(TryLockError::WouldBlock) => None,
+        result => Some(result.map_err(io::Error::from)),
+    });
+    locked.await.ok_or("another peer uses this directory; give each peer its own")?.map_err(unusable)?;
+    let mut bytes = Vec::new();
+    (&file).take(8 << 10).read_to_end(&mut bytes).map_err(unusable)?;
+    // A power failure can leave zeros.
+    if !bytes.starts_with(HEADER.as_bytes()) && bytes.iter().any(|byte| *byte != 0) {
+        return Err(format!("will not overwrite {LOCK_FILE}, because Coterie did not write it"));
+    }
+    // The lock must last until this process has ended, however the peer stops.
+    std::mem::forget(file.try_clone().map_err(unusable)?);
+    Ok((file, String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+/// Returns the exits in the record of a predecessor that has held the lock `own`, if that proves them.
+async fn proved_exits(path: &Path, text: &str, own: &str) -> Vec<(Duration, ExitStatement)> {
+    let Some(record) = Record::parse(text).filter(|it| it.lock == own) else { return Vec::new() };
+    if let Some((name, group)) = &record.command {
+        let file =
+            File::open(path.join(COMMAND_LOCK_FILE)).ok().filter(|it| name_file(it).as_ref() == Some(name));
+        let has_ended = |file: &File| file.try_lock().is_ok() && (*group == 0 || is_gone(*group));
+        if wait_for(|| file.as_ref().map_or(Some(false), |it| has_ended(it).then_some(true))).await
+            != Some(true)
+        {
+            tracing::warn!(
+                "the previous peer's command may still run, so this peer waits for that peer's lease"
+            );
+            return Vec::new();
+        }
+    }
+    record.exits
+}
+
+impl StateDir {
+    /// Creates and locks the directory at `path`, and reads what the predecessor has left.
+    pub(super) async fn open(path: &Path) -> Result<Self, Failure> {
+        let failure = |problem| Failure::usage(format!("--state-dir {}: {problem}", path.display()));
+        let (file, text) = lock_directory(path).await.map_err(failure)?;
+        let (mut state, path) = (State::default(), path.to_owned());
+        let file = match name_lock(&file) {
+            Ok(name) => {
+                state.record.exits = proved_exits(&path, &text, &name).await;
+                state.record.lock = name;
+                Some(Mutex::new(file))
+            }
+            Err(cause) => {
+                tracing::warn!(
+                    "--state-dir: after a crash, a restarted peer will wait for its lease: {cause}"
+                );
+                None
+            }
+        };
+        let directory = StateDir(Arc::new(Shared { path, file, state: Mutex::new(state) }));
+        directory.save().await.map_err(|error| failure(format!("cannot write {LOCK_FILE}: {error}")))?;
+        Ok(directory)
+    }
+
+    /// Returns the default of `--registrations-file`.
+    pub(super) fn registrations_file(&self) -> PathBuf {
+        self.0.path.join(REGISTRATIONS_FILE)
+    }
+
+    /// Reports the predecessors' exits through `peer`, and keeps that peer's own statement in the directory.
+    pub(super) async fn serve(&self, peer: &Handle) {
+        let exits = lock(&self.0.state).record.exits.clone();
+        for (wait, statement) in exits {
+            let (peer, report) =
+                (peer.clone(), ExitReport::new(statement, Witness::Successor(peer.member_address())));
+            if wait.is_zero() {
+                peer.report_exit(report).await;
+            } else {
+                // No renewal of the predecessor lasts longer than this from now.
+                tokio::spawn(async move {
+                    sleep(wait).await;
+                    peer.report_exit(report).await;
+                });
+            }
+        }
+        let (directory, mut statements) = (self.clone(), peer.exit_statement());
+        tokio::spawn(async move {
+            while statements.changed().await.is_ok() {
+                lock(&directory.0.state).own = statements.borrow_and_update().clone();
+                // A record that stays outdated only names a run that has ended already.
+                let _ = directory.save().await;
+            }
+        });
+    }
+
+    /// Records that the client of `candidate` may work for `ttl` after this peer's exit. It must get no work if this fails.
+    pub(super) async fn start_work(&self, candidate: u64, ttl: Duration) -> io::Result<()> {
+        lock(&self.0.state).working.insert(candidate, ttl);
+        self.save().await
+    }
+
+    /// Records that the client of `candidate` has stopped working.
+    pub(super) fn end_work(&self, candidate: u64) {
+        if lock(&self.0.state).working.remove(&candidate).is_some() {
+            let directory = self.clone();
+            tokio::spawn(async move { directory.save().await });
+        }
+    }
+
+    /// Returns a new locked file that the peer's command must inherit.
+    #[cfg(unix)]
+    pub(super) async fn start_command(&self) -> io::Result<File> {
+        let path = self.0.path.join(COMMAND_LOCK_FILE);
+        // A process of an earlier command may still hold the old file.
+        if path.metadata().is_ok_and(|it| it.len() == 0) {
+            std::fs::remove_file(&path)?;
+        }
+        let file = open_private(&path)?;
+        file.try_lock()?;
+        let name = name_file(&file).ok_or_else(|| io::Error::other("cannot read the lock file's inode"))?;
+        lock(&self.0.state).record.command = Some((name, 0));
+        self.save().await.map(|()| file)
+    }
+
+    /// Records the command's process group, which also covers the processes that close their descriptors.
+    #[cfg(unix)]
+    pub(super) async fn set_command_group(&self, group: u32) -> io::Result<()> {
+        lock(&self.0.state).record.command.iter_mut().for_each(|(_, known)| *known = group);
+        self.save().await
+    }
+
+    /// Writes the latest state, or else empties the file. Fails if the file may still have an earlier record.
+    ///
+    /// It needs no sync, because only a successor under the same kernel uses the record.
+    async fn save(&self) -> io::Result<()> {
+        let shared = Arc::clone(&self.0);
+        let write = move || {
+            let Some(mut file) = shared.file.as_ref().map(lock) else { return Ok(()) };
+            let text = lock(&shared.state).whole_record().to_string();
+            file.rewind().and_then(|()| file.write_all(text.as_bytes())).or_else(|error| {
+                let path = shared.path.display();
+                tracing::warn!(
+                    "--state-dir {path}: cannot write {LOCK_FILE}, so a crash costs a lease: {error}"
+                );
+                file.set_len(0)
+            })
+        };
+        spawn_blocking(write).await?
+    }
+}
+
+impl State {
+    fn whole_record(&self) -> Record {
+        let mut record = self.record.clone();
+        if let Some(own) = self.own.clone() {
+            record.push(self.working.values().copied().max().unwrap_or_default(), own);
+        }
+        record
+    }
+}

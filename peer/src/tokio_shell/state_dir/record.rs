@@ -1,0 +1,108 @@
+//! The text in a state directory's lock file. It is valid only under the kernel that has written it.
+//!
+//! ```text
+//! coterie peer lock 1
+//! lock BOOT_ID DEVICE:INODE          the lock that the peer has held
+//! command DEVICE:INODE GROUP         the lock that its command has inherited, and that command's process group or 0
+//! exit MILLISECONDS STATEMENT        a run that ends with the peer, and for how long its clients may work after that
+//! end
+//! ```
+
+use std::fmt;
+use std::time::Duration;
+
+use coterie_common::wire::message::ExitStatement;
+
+/// The start of every version of the file.
+pub(super) const HEADER: &str = "coterie peer lock ";
+
+/// The number of statements in a record. With it, the text fits in one page, which a kill cannot leave half written.
+pub(super) const EXITS_MAX: usize = 8;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Record {
+    pub(super) lock: String,
+    pub(super) command: Option<(String, u32)>,
+    /// The oldest is first.
+    pub(super) exits: Vec<(Duration, ExitStatement)>,
+}
+
+impl Record {
+    /// Parses a whole record. An earlier, longer one may follow its end.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let mut lines = text.strip_prefix(HEADER)?.strip_prefix("1\n")?.lines();
+        let mut record =
+            Record { lock: lines.next()?.strip_prefix("lock ")?.to_owned(), ..Record::default() };
+        loop {
+            let line = lines.next()?;
+            if line == "end" {
+                return Some(record);
+            }
+            let (kind, rest) = line.split_once(' ')?;
+            let (first, rest) = rest.split_once(' ')?;
+            match kind {
+                "command" => record.command = Some((first.to_owned(), rest.parse().ok()?)),
+                "exit" if record.exits.len() < EXITS_MAX => {
+                    record.exits.push((Duration::from_millis(first.parse().ok()?), rest.parse().ok()?));
+                }
+                _ => return None,
+            }
+        }
+    }
+
+    /// Adds the statement of the current run. Its admission has removed any earlier member at its address.
+    pub(super) fn push(&mut self, wait: Duration, statement: ExitStatement) {
+        self.exits.retain(|(_, it)| it.member.address != statement.member.address);
+        self.exits.drain(..self.exits.len().saturating_sub(EXITS_MAX - 1));
+        self.exits.push((wait, statement));
+    }
+}
+
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{HEADER}1\nlock {}", self.lock)?;
+        if let Some((lock, group)) = &self.command {
+            writeln!(f, "command {lock} {group}")?;
+        }
+        for (wait, statement) in &self.exits {
+            writeln!(f, "exit {} {statement}", wait.as_nanos().div_ceil(1_000_000))?;
+        }
+        writeln!(f, "end")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::wire::message::ClusterId;
+    use coterie_common::{Address, Incarnation, MemberId, SecretKey};
+
+    use super::*;
+
+    fn statement(port: u16) -> ExitStatement {
+        let member =
+            MemberId { address: Address::new([0xffff; 8].into(), port), incarnation: Incarnation(u64::MAX) };
+        ExitStatement::new(ClusterId([1; 16]), member, &SecretKey::from_bytes([2; 32]))
+    }
+
+    #[test]
+    fn largest_record_fits_in_a_page_and_no_part_of_it_parses() {
+        let file = format!("{0}:{0}", u64::MAX);
+        let lock = format!("{} {file}", "0".repeat(36));
+        let mut record = Record { lock, command: Some((file, u32::MAX)), exits: Vec::new() };
+        (60_000..60_020).for_each(|port| record.push(Duration::from_secs(60), statement(port)));
+        assert_eq!((record.exits.len(), &record.exits[EXITS_MAX - 1].1), (EXITS_MAX, &statement(60_019)));
+        let text = record.to_string();
+        assert!(text.len() <= 4_096, "{} bytes", text.len());
+        assert_eq!(Record::parse(&format!("{text}the rest of an earlier record")), Some(record));
+        assert!((0..text.len() - 1).all(|length| Record::parse(&text[..length]).is_none()));
+    }
+
+    #[test]
+    fn statement_replaces_the_one_for_its_address() {
+        let mut record = Record::default();
+        for (millis, port) in [(1, 1), (2, 2), (3, 1)] {
+            record.push(Duration::from_millis(millis), statement(port));
+        }
+        assert_eq!(Vec::from_iter(record.exits.iter().map(|(wait, _)| wait.as_millis())), [2, 3]);
+    }
+}
