@@ -1,5 +1,6 @@
 // Leader election through the HTTP API of a local peer. The leader writes to coterie/examples/fenced_store.rs.
-// Usage: [PEER_TOKEN=secret] go run leader.go http://127.0.0.1:8080 STORE_ADDRESS
+// Usage: go run leader.go /run/coterie/peer.sock STORE_ADDRESS
+// or: [PEER_TOKEN=secret] go run leader.go http://127.0.0.1:8080 STORE_ADDRESS
 package main
 
 import (
@@ -12,17 +13,20 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 )
 
-var client = http.Client{Transport: &http.Transport{ResponseHeaderTimeout: 2 * time.Second}}
+var transport = &http.Transport{ResponseHeaderTimeout: 2 * time.Second}
+var client = http.Client{Transport: transport}
+var peerURL, declaration string
 
 // send makes a request. If that fails, it logs the cause and returns an empty body.
 func send(method, path string) io.ReadCloser {
-	request, err := http.NewRequest(method, os.Args[1]+path, nil)
+	request, err := http.NewRequest(method, peerURL+path, nil)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -82,7 +86,7 @@ func read(ctx context.Context, stream io.Reader) <-chan event {
 
 // campaign runs one candidate until it ends or ctx is done, and returns the cause.
 func campaign(ctx context.Context) string {
-	stream := send("POST", "/v1/elections/writer/candidates")
+	stream := send("POST", "/v1/elections/writer/candidates"+declaration)
 	defer stream.Close()
 	var candidate string
 	var deadline atomic.Pointer[time.Time]
@@ -139,7 +143,15 @@ func campaign(ctx context.Context) string {
 
 func main() {
 	if len(os.Args) != 3 {
-		log.Fatal("usage: leader PEER_URL STORE_ADDRESS")
+		log.Fatal("usage: leader PEER_SOCKET|PEER_URL STORE_ADDRESS")
+	}
+	if peerURL = os.Args[1]; !strings.Contains(peerURL, "://") {
+		peerURL = "http://localhost"
+		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", os.Args[1])
+		}
+		// After a crash, the peer then hands over at once. Remove this if the work can outlive this process, as in a child.
+		declaration = fmt.Sprint("?ends_with_pid=", os.Getpid())
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // A second signal ends the process at once.

@@ -1,24 +1,31 @@
 // A shard group through the HTTP API of a local peer. Each shard has its own coterie/examples/fenced_store.rs.
-// Usage: [PEER_TOKEN=secret] node shards.mjs http://127.0.0.1:8080 STORE_ADDRESS...
+// Usage: node shards.mjs /run/coterie/peer.sock STORE_ADDRESS...
+//    or: [PEER_TOKEN=secret] node shards.mjs http://127.0.0.1:8080 STORE_ADDRESS...
 import { connect } from 'node:net';
 import { performance } from 'node:perf_hooks';
-import { text } from 'node:stream/consumers';
+import { json, text } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 const [peer, ...stores] = process.argv.slice(2);
-if (stores.length === 0) throw new Error('usage: node shards.mjs PEER_URL STORE_ADDRESS...');
+if (stores.length === 0) throw new Error('usage: node shards.mjs PEER_SOCKET|PEER_URL STORE_ADDRESS...');
 const headers = process.env.PEER_TOKEN ? { Authorization: `Bearer ${process.env.PEER_TOKEN}` } : {};
+const [url, socketPath] = peer.includes('://') ? [peer] : ['http://localhost', peer];
+const { request } = await import(/^https:/i.test(url) ? 'node:https' : 'node:http');
+// After a crash, the peer then hands over at once. Remove this if the work can outlive this process, as in a child.
+const declaration = socketPath ? `&ends_with_pid=${process.pid}` : '';
 
-/** Makes a request, and throws unless the status is 2xx. */
+/** Makes a request, and throws unless the status is 2xx. Reading the response frees its connection. */
 async function send(method, path, body, signal = AbortSignal.timeout(2000)) {
-  const response = await fetch(peer + path, { method, headers, body, signal });
-  if (!response.ok) throw new Error(await response.text());
+  const response = await new Promise((resolve, reject) => {
+    request(url + path, { socketPath, method, headers, signal }, resolve).on('error', reject).end(body);
+  });
+  if (response.statusCode >= 300) throw new Error(await text(response));
   return response;
 }
 
 async function* lines(response) {
   let rest = '';
-  for await (const chunk of response.body.pipeThrough(new TextDecoderStream()).values({ preventCancel: true })) {
+  for await (const chunk of response.setEncoding('utf8').iterator({ destroyOnReturn: false })) {
     const parts = (rest + chunk).split('\n');
     rest = parts.pop();
     yield* parts.map((part) => JSON.parse(part));
@@ -50,7 +57,7 @@ async function campaign() {
   async function releaseStopped() {
     const batch = stopped.splice(0);
     if (hasEnded || batch.length === 0) return;
-    await send('POST', `${candidate}/release`, JSON.stringify(batch));
+    await send('POST', `${candidate}/release`, JSON.stringify(batch)).then(text);
     console.log(batch.map((line) => `released shard ${line.shard}`).join('\n'));
   }
 
@@ -75,11 +82,11 @@ async function campaign() {
     for (const { stop } of workers.values()) stop.abort();
     for (const { done } of workers.values()) await done;
     // All work has stopped, so a successor need not wait. A stream that closes without a deletion reports a failure.
-    if (candidate && !failure) await send('DELETE', candidate).catch(() => {});
+    if (candidate && !failure) await send('DELETE', candidate).then(text).catch(() => {});
     stream.abort();
   };
   try {
-    const path = `/v1/shard-groups/writers/candidates?shards=${stores.length}`;
+    const path = `/v1/shard-groups/writers/candidates?shards=${stores.length}${declaration}`;
     for await (const line of lines(await send('POST', path, null, stream.signal))) {
       if (failure) throw failure;
       if (line.event === 'waiting') {
@@ -87,7 +94,7 @@ async function campaign() {
         console.log('waiting');
       } else if (line.event === 'heartbeat') {
         const [asked, wallAsked] = [performance.now(), Date.now()]; // Before the request, whose answer may be delayed.
-        const renewal = await (await send('POST', `${candidate}/renew`)).json();
+        const renewal = await send('POST', `${candidate}/renew`).then(json);
         // The monotonic clock stops while the host is suspended, and the wall clock can be set back.
         isValid = () => Math.max(performance.now() - asked, Date.now() - wallAsked) < renewal.valid_ms;
       } else if (line.event === 'leading') {
@@ -107,5 +114,5 @@ async function campaign() {
 
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => end().then(() => process.exit()));
 for (; ; await sleep(1000)) {
-  await campaign().catch((error) => console.log('ended:', (error.cause ?? error).message));
+  await campaign().catch((error) => console.log('ended:', error.message || error.code));
 }

@@ -16,21 +16,21 @@ BUILT = ROOT / "target/languages"
 class Cluster(Programs):
     """Three seeds. With `token`, the peers require it for HTTP writes."""
 
-    def __init__(self, directory, has_leases, token=None):
+    def __init__(self, directory, has_leases, token=None, lease="3s"):
         super().__init__(directory)
         self.token, self.numbers = token, itertools.count()
         self.write("http.token", token or "")
         for port in self.write_seed_list(3):
-            self.start_node("seed", "seed", port, *(["--lease", "3s"] if has_leases else []))
+            self.start_node("seed", "seed", port, *(["--lease", lease] if has_leases else []))
 
     def start(self, name, *command, **variables):
         """Numbers the processes, so that two of one name have separate output."""
         return super().start(f"{next(self.numbers)}-{name}", *command, **variables)
 
-    def start_peer(self):
+    def start_peer(self, *options):
         """Returns a peer that has joined, and its HTTP port."""
-        http, options = self.port(), ["--http-token", "http.token"] if self.token else []
-        peer = self.start_node("peer", "peer", self.port(), "--http", http, *options)
+        http, token = self.port(), ["--http-token", "http.token"] if self.token else []
+        peer = self.start_node("peer", "peer", self.port(), "--http", http, *token, *options)
         peer.wait_for_output("JOINED")
         return peer, http
 
