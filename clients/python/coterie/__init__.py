@@ -13,7 +13,7 @@ from .gossip.blocking import Messages
 from .instances import Endpoint, Health, ServiceInstance
 from .join_token import Token
 from .loop_thread import LoopThread
-from .options import HAND_OVER_TIMEOUT, ChangeSource, Options, Seeds, seed_entries
+from .options import HAND_OVER_TIMEOUT, ChangeSource, Options, Seeds, SocketPath, seed_entries
 from .seed_list import read_seeds
 from .shard_group.blocking import Candidacy, OwnerChanges, Shard, ShardGroup
 from .shard_group.table import ShardOwner, ShardOwners
@@ -42,6 +42,7 @@ def join(
     hand_over_timeout: float = HAND_OVER_TIMEOUT,
     pause_tolerance: float = 0,
     accept_changes_from: ChangeSource = "nowhere",
+    witness: Optional[SocketPath] = None,
 ) -> Member:
     """Becomes a member, to be reached by the others at `address`; a name there stands for its first IP. Waits for the
     seeds, for `timeout` seconds at most. Where nobody can be a member, that is a `ValueError` with their reason.
@@ -60,9 +61,13 @@ def join(
 
     `accept_changes_from` allows `coterie drain`: with "host" from this host and those of the seeds, or from "anywhere".
 
+    `witness` is the `--socket` of the host's peer, and declares that this member's work ends with this process. After a
+    crash, the seeds then do not wait for its lease. Do not pass it if another process may act on that lease, such as a
+    child that got its deadline, or if this process may be checkpointed and restored. A missing peer delays nothing.
+
     `hand_over_timeout` limits the seconds that `leave` waits for the release of this member's shards in shard groups."""
     options = Options({} if tags is None else tags, leases, fast_detection, hand_over_timeout, pause_tolerance,
-                      accept_changes_from)
+                      accept_changes_from, witness)
     return Member(address, seed_entries(seeds), token, timeout, options)
 
 

@@ -23,7 +23,7 @@ from .history import History, Roster, jitter
 from .join_token import JoinToken, Token
 from .keepalive import Keepalive
 from .listener import Listener
-from .options import HAND_OVER_TIMEOUT, ChangeSource, Options, Seeds, seed_entries
+from .options import HAND_OVER_TIMEOUT, ChangeSource, Options, Seeds, SocketPath, seed_entries
 from .process import Lifetime
 from .push_parser import PushParser
 from .push_session import RELEASE, VERSION
@@ -98,6 +98,7 @@ async def join(
     hand_over_timeout: float = HAND_OVER_TIMEOUT,
     pause_tolerance: float = 0,
     accept_changes_from: ChangeSource = "nowhere",
+    witness: Optional[SocketPath] = None,
 ) -> Member:
     """Becomes a member, to be reached by the others at `address`; a name there stands for its first IP. Waits for the
     seeds, for `timeout` seconds at most. Where nobody can be a member, that is a `ValueError` with their reason.
@@ -116,10 +117,14 @@ async def join(
 
     `accept_changes_from` allows `coterie drain`: with "host" from this host and those of the seeds, or from "anywhere".
 
+    `witness` is the `--socket` of the host's peer, and declares that this member's work ends with this process. After a
+    crash, the seeds then do not wait for its lease. Do not pass it if another process may act on that lease, such as a
+    child that got its deadline, or if this process may be checkpointed and restored. A missing peer delays nothing.
+
     `hand_over_timeout` limits the seconds that `leave` waits for the release of this member's shards in shard groups."""
     started_at = time.monotonic()
     options = Options({} if tags is None else tags, leases, fast_detection, hand_over_timeout, pause_tolerance,
-                      accept_changes_from)
+                      accept_changes_from, witness)
     member = Member(seed_entries(seeds), token, options)
     for name in options.used():
         member._extension.require(f"the argument `{name}`")
@@ -410,6 +415,7 @@ class Member(Features):
         self._listener = await Listener.start(found[0][0], found[0][4], self._accept, tls, HANDSHAKE_TIMEOUT)
         self.address = wire.join(ip, self._listener.port)
         self._start_run()
+        self._extension.start_witness(self._begin)
         self._start_sessions()
         self._begin(self._leave_with_loop())
         # Without TLS, a new token would be sent unencrypted.

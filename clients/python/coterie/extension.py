@@ -40,6 +40,7 @@ from .topics import Topics
 from .view import Change, MemberId
 from .view_sync import Host, ViewSync
 from .waiting import Resend, Signal
+from .witness import StartTask, Witness, unsupported_cause
 
 if TYPE_CHECKING:
     from .closed import Guard
@@ -101,6 +102,7 @@ class Extension:
         self._has_warned_of_tolerance = False
         self._pause = OwnPause()
         self._warnings = HealthWarnings()
+        self._witness: Witness | None = None
         self._resets = 0
         """The `resets` of the latest view."""
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -192,6 +194,19 @@ class Extension:
     def prover(self) -> Callable[[bytes], str] | None:
         """Returns a function that signs with the key of the current run, also after that run has ended."""
         return None if self._key is None else self._key.prove
+
+    def start_witness(self, start_task: StartTask) -> None:
+        """Makes `poll` keep the statement at the witness, if the program has named one. Warns if that cannot work."""
+        if self.options.witness is None:
+            return
+        if not self.is_installed:
+            # A basic session has neither the cluster's ID nor a lease.
+            _log.warning("%s: `witness` has no effect without the `cryptography` package", self._host.address)
+        elif cause := unsupported_cause():
+            text = "%s: no witness can prove this member's exit, so a crash costs its lease: %s"
+            _log.warning(text, self._host.address, cause)
+        else:
+            self._witness = Witness(str(self.options.witness), start_task)
 
     def on_removed(self, reason: str) -> None:
         """Ends this member's incarnation. `reason` is `removed`, or `cluster_changed` if the seeds lost its history."""
@@ -498,6 +513,7 @@ class Extension:
             deadlines.append(time.monotonic() + self.lease.remaining())
         if (own := self.own) is not None:
             deadlines += [self._poll_tolerance(own), self._poll_token(own)]
+            self._poll_witness(own)
             self._poll_elections(own)
             deadlines.append(self._poll_last_report())
             deadlines.append(self._poll_requests(own))
@@ -519,6 +535,7 @@ class Extension:
             Kind.INSTANCE_REFUSED: bool(self.instances.errors),
             Kind.TOKEN_NOT_ACCEPTED: self.token.has_problem,
             Kind.TOLERANCE_WITHOUT_EFFECT: self._has_warned_of_tolerance,
+            Kind.NO_WITNESS: self._witness is not None and self._witness.is_missing,
             Kind.CANNOT_LEAD: (
                 bool(self.elections.campaigns) and self.needs_lease and not self.lease.remaining()
             ),
@@ -565,6 +582,10 @@ class Extension:
             text = "%s: `pause_tolerance` has no effect below cluster version %d; %s"
             _log.warning(text, self._host.address, version, _UPGRADE)
         return math.inf
+
+    def _poll_witness(self, own: MemberId) -> None:
+        if self._witness is not None and self._key is not None and (cluster := self.sync.joined_cluster()):
+            self._witness.poll(cluster, own, self._host._life, self._key.prove)
 
     def _poll_elections(self, own: MemberId) -> None:
         trusted = self.sync.trusted()

@@ -37,6 +37,7 @@ class Kind(Enum):
     )
     CANDIDACY_REFUSED = "the seeds refuse a candidacy"
     TOLERANCE_WITHOUT_EFFECT = "this peer's pause tolerance has no effect"
+    NO_WITNESS = "this member has no witness"
     SERVICES_NOT_ADVERTISED = "this peer's services are not advertised"
     SERVICE_REFUSED = "a service of this peer is not advertised"
     INSTANCE_REFUSED = "an instance of this peer is not registered"

@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Literal, get_args
 
 from .seed_list import read_seeds
@@ -21,6 +22,8 @@ PAUSE_TOLERANCE_MAX = 60
 
 Seeds = Iterable[str] | os.PathLike[str]
 
+SocketPath = str | os.PathLike[str]
+
 ChangeSource = Literal["nowhere", "host", "anywhere"]
 """The hosts from which a member accepts `coterie drain`. `host` is its own host and those of the seeds."""
 
@@ -35,9 +38,12 @@ class Options:
     hand_over_timeout: float = HAND_OVER_TIMEOUT
     pause_tolerance: float = 0
     accept_changes_from: ChangeSource = "nowhere"
+    witness: SocketPath | None = None
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "tags", check_tags(self.tags))
+        if self.witness is not None:
+            object.__setattr__(self, "witness", _check_witness(self.witness))
         if not isinstance(self.hand_over_timeout, int | float) or not self.hand_over_timeout >= 0:
             raise ValueError(f"invalid hand_over_timeout {self.hand_over_timeout!r}: pass seconds, such as 30")
         if (source := self.accept_changes_from) not in get_args(ChangeSource):
@@ -50,6 +56,14 @@ class Options:
         """Returns the names of the arguments that ask for a feature."""
         names = [name for name in ("tags", "leases", "fast_detection", "pause_tolerance") if getattr(self, name)]
         return names if self.accept_changes_from == "nowhere" else [*names, "accept_changes_from"]
+
+
+def _check_witness(path: SocketPath) -> str:
+    """Returns the absolute path, because the program may change its working directory."""
+    text = os.fspath(path) if isinstance(path, os.PathLike) else path
+    if not isinstance(text, str) or not text or "\0" in text:
+        raise ValueError(f"invalid witness {path!r}: pass the path that the host's peer has as `--socket`")
+    return str(Path(text).absolute())
 
 
 def seed_entries(seeds: Seeds) -> list[str]:

@@ -105,6 +105,20 @@ async def _connect_to(family: int, address: tuple[Any, ...]) -> socket.socket:
     return connecting
 
 
+def connect_unix(path: str) -> socket.socket:
+    """Returns a non-blocking connection to a Unix socket. If the listener's queue is full, it fails at once."""
+    with _lock:
+        connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        track(connection)
+    try:
+        connection.setblocking(False)
+        connection.connect(path)
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
 def close_inherited() -> None:
     """Closes a forked child's copies of the parent's sockets."""
     global _lock

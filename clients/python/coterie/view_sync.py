@@ -52,6 +52,7 @@ class Host(Protocol):
     """The parts of `aio.Member` that the extension uses."""
 
     address: str
+    _life: int
     _seeds: list[str]
     _sessions: dict[str, Session]
     _problems: dict[str, str]
