@@ -252,7 +252,7 @@ class AsyncioTest(FaultTest):
         with self.assertRaisesRegex(coterie.UnsupportedError, "need cluster version 5.* run `coterie upgrade`"):
             await member.shard_group("jobs", 1).join(DEADLINE)
         await self.ask(nodes, "upgrade")
-        await until(lambda: [it for it in sync.trusted() if it.cluster_version == 7], "the new cluster version")
+        await until(lambda: [it for it in sync.trusted() if it.cluster_version == 8], "the new cluster version")
         async with await (await member.shard_group("jobs", 1).join(DEADLINE)).next(DEADLINE) as shard:
             self.assertEqual(shard.id, member.id())
 
