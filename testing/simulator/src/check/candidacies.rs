@@ -90,6 +90,11 @@ impl Candidacies {
         }
     }
 
+    /// Forgets the shards of the stopped candidacies of `member`, whose process has ended.
+    pub(crate) fn forget_stopped(&mut self, member: MemberId) {
+        self.holdings.retain(|_, it| it.member != member || self.open.contains_key(&it.id));
+    }
+
     pub(crate) fn get(&self, id: CandidacyId) -> Option<&OpenCandidacy> {
         self.open.get(&id)
     }

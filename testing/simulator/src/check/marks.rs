@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 135] = [
+pub const MARKS: [&str; 143] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -142,6 +142,15 @@ pub const MARKS: [&str; 135] = [
     "leases_raised",
     "leases_lowered",
     "leases_disabled",
+    // proved exits
+    "deaths_proved",
+    "replacements_proved",
+    "exits_proved_by_peer",
+    "exits_proved_by_successor",
+    "exits_proved_by_supervisor",
+    "exit_reports_lost",
+    "exit_reports_ignored_as_late",
+    "exit_reports_ignored_by_version",
     // elections and fault sequences
     "elections_without_winner",
     "sequence_mass_return",

@@ -125,6 +125,8 @@ pub enum Observed<'a> {
     RegistrationAccepted { member: MemberId },
     /// A peer considers itself active as `member` until `until`, even if it receives nothing more.
     Active { member: MemberId, until: Instant },
+    /// A witness has the proof that the process of this member has ended. Its report may still get lost.
+    ExitProved { member: MemberId, run_id: RunId },
     /// A node logged an event.
     Logged { by: Host, line: &'a EventLine },
     /// A node logged a warning.

@@ -1,11 +1,12 @@
-//! No death, replacing join or revocation is committed while the member is active. There is no exception, because a
-//! firewall or a proxy can forge every probe result. A member's own departure may end its lease early.
+//! No death, replacing join or revocation is committed while the member is active. No probe result is an exception,
+//! because a firewall or a proxy can forge it. Only a member's own departure or its proved exit ends its lease early. A
+//! revocation waits even after a proved exit.
 //!
 //! After healing every member holds a lease again. Otherwise seeds that grant nothing would pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::{Event, Instant, MemberId};
+use coterie_common::{Event, Instant, MemberId, RunId};
 use coterie_peer::core::Peer;
 use coterie_seed::core::Payload;
 use coterie_seed::core::entry::Body;
@@ -24,6 +25,10 @@ pub(super) struct Leases {
     removed: BTreeSet<MemberId>,
     /// Whether the entry that is being committed is a revocation. Its change looks like a departure.
     is_revocation: bool,
+    /// The runs whose exit is proved. After a restore, another run can have the same member ID.
+    exited_runs: BTreeSet<(MemberId, RunId)>,
+    /// The members with such a run, before the entry that is being committed.
+    exited: BTreeSet<MemberId>,
 }
 
 impl Leases {
@@ -51,7 +56,12 @@ impl Invariant for Leases {
                     return Err(format!("{member} is active although it was removed"));
                 }
             }
+            Observed::ExitProved { member, run_id } => drop(self.exited_runs.insert((*member, *run_id))),
             Observed::Committing { payload, .. } => {
+                let is_member = |(member, run_id): &&(MemberId, RunId)| {
+                    truth.registry().member(*member).is_some_and(|it| it.life == *run_id)
+                };
+                self.exited = self.exited_runs.iter().filter(is_member).map(|(member, _)| *member).collect();
                 self.is_revocation =
                     matches!(payload, Payload::Entry(entry) if matches!(entry.body, Body::Revoke(_)));
             }
@@ -59,7 +69,9 @@ impl Invariant for Leases {
                 for change in &outcome.changes {
                     let Some((member, how)) = self.removal(&change.event) else { continue };
                     self.removed.insert(member);
-                    if let Some(until) = self.active.remove(&member).filter(|until| *until > now) {
+                    if let Some(until) = self.active.remove(&member).filter(|until| *until > now)
+                        && (self.is_revocation || !self.exited.contains(&member))
+                    {
                         let left = until.since(now);
                         return Err(format!("{member} was removed by {how} with {left:?} of its lease left"));
                     }

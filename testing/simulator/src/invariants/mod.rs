@@ -84,7 +84,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<delivered_or_missed::DeliveredOrMissed>::default(),
         Box::<epochs::Epochs>::default(),
         Box::new(no_resurrection::NoResurrection),
-        Box::new(evidence::Evidence),
+        Box::<evidence::Evidence>::default(),
         Box::<leases::Leases>::default(),
         Box::<limits::Limits>::default(),
         Box::new(overlay::Overlay),

@@ -2,7 +2,8 @@
 //!
 //! An application may act from the grant until it releases the shard, but only before the latest end of a lease that it
 //! could read while it held the shard. That also holds after a loss, and while the process is paused. Only a grant or a
-//! renewed lease lets an application begin, so it is enough to check at those instants.
+//! renewed lease lets an application begin, so it is enough to check at those instants. After its process has ended,
+//! an application counts until that lease ends or a witness has proved the exit.
 //!
 //! A grant that a restore of all seeds has discarded does not count, because the seeds know nothing of it. One that a
 //! recovery has lost does count. If a seed has run without `--lease`, only grants that need a lease count.
@@ -59,6 +60,10 @@ impl Invariant for ShardsExclusive {
         let may_begin = match *observed {
             Observed::Active { member, .. } => self.candidacies.deadline_of(member) <= now,
             Observed::CandidacyChanged { event, .. } => matches!(event, CandidacyEvent::Granted { .. }),
+            Observed::ExitProved { member, .. } => {
+                self.candidacies.forget_stopped(member);
+                false
+            }
             Observed::LeaseConfigured { lease } => {
                 self.ran_without_leases |= lease.is_zero();
                 false

@@ -201,6 +201,8 @@ pub enum InjectedBug {
     VotesIgnoreTolerance,
     /// The leader repeats a ballot every 25 ms while voters wait for a lease that it does not know.
     NoLeaseBackoff,
+    /// A witness reports the exit of a process that is only paused or cut off.
+    LiveProcessReported,
 }
 
 impl InjectedBug {
@@ -239,7 +241,7 @@ impl InjectedBug {
 
     /// The bugs that random runs detect, each with the invariant that detects it. The other bugs need specific
     /// scenarios, such as those in `testing/simulator/tests/long/races.rs`.
-    pub const ALL: [(InjectedBug, &'static str); 52] = [
+    pub const ALL: [(InjectedBug, &'static str); 53] = [
         (InjectedBug::PushLeavesOneOut, "agreement"),
         (InjectedBug::CommittedEntryLost, "durability"),
         (InjectedBug::VoteWithoutProbe, "no_unilateral_death"),
@@ -292,6 +294,7 @@ impl InjectedBug {
         (InjectedBug::ShardPushLeavesOneOut, "shard_watchers"),
         (InjectedBug::VotesOmitToken, "scopes"),
         (InjectedBug::QuotasIgnored, "scopes"),
+        (InjectedBug::LiveProcessReported, "leases"),
     ];
 
     /// The bugs that each let two leaders or two owners overlap. The scenarios in `testing/simulator/tests/elections.rs`

@@ -3,6 +3,7 @@
 mod additions;
 mod broadcasts;
 mod elections;
+pub mod exits;
 pub mod fault;
 pub mod fault_sequence;
 pub mod file;
@@ -98,6 +99,8 @@ impl Plan {
             resubmissions::prepend(rng_seed, &mut plan.swarm, &mut plan.faults);
             plan.swarm.pause_tolerances = tolerances::generate(&plan);
             plan.faults.extend(sites::generate(&plan));
+            let crashes = exits::generate(&mut plan);
+            plan.faults.extend(crashes);
             plan.faults.sort_by_key(|(at, _)| *at);
         }
         plan

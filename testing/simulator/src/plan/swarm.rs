@@ -14,6 +14,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use serde::{Deserialize, Serialize};
 
+use super::exits::WitnessPlan;
 use super::knobs::KnobFactors;
 use super::teams::Team;
 use crate::model::host::Host;
@@ -166,6 +167,9 @@ pub struct Swarm {
     /// The pause tolerance of each peer that has one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pause_tolerances: BTreeMap<usize, Duration>,
+    /// The witness of each peer that has one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub witnesses: BTreeMap<usize, WitnessPlan>,
 }
 
 /// The knob multipliers that make 30 sessions behave like 10,000, and make seeds keep only a few changes.
@@ -224,6 +228,7 @@ impl Swarm {
             outdated_for: OUTDATED_FOR,
             teams: Vec::new(),
             pause_tolerances: BTreeMap::new(),
+            witnesses: BTreeMap::new(),
         };
         // Sampled last, so that the plans that tests name by RNG seed do not change.
         let [copy, mistake, set_tags] = SAMPLED_LAST;
@@ -278,6 +283,7 @@ impl Swarm {
             outdated_for: OUTDATED_FOR,
             teams: Vec::new(),
             pause_tolerances: BTreeMap::new(),
+            witnesses: BTreeMap::new(),
         }
     }
 }

@@ -117,6 +117,7 @@ impl Simulation {
             Fault::SetLargeTags(peer) => self.set_tag(*peer, "turn", "x".repeat(LARGE_TAG_BYTES)),
             Fault::Trigger(trigger) => self.trigger(trigger),
         }
+        self.tamper_with_witnesses(fault);
         if !fault.is_use_of_shard_group()
             && !matches!(
                 fault,
@@ -213,6 +214,9 @@ impl Simulation {
             }
         }
         self.forget_process(host);
+        if let Host::Peer(index) = host {
+            self.witness_exit(index);
+        }
     }
 
     /// Powers a host off. Its connections end without notice.
@@ -223,7 +227,10 @@ impl Simulation {
         self.tally.marks.hit("hosts_dark");
         self.forget_process(host);
         match host {
-            Host::Peer(index) => self.peers[index].is_powered_off = true,
+            Host::Peer(index) => {
+                self.peers[index].is_powered_off = true;
+                self.statements.forget_host(index);
+            }
             Host::Seed(index) => self.seeds[index].process.is_powered_off = true,
         }
     }

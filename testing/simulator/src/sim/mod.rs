@@ -1,8 +1,8 @@
 //! The simulation and its event loop.
 //!
 //! [`Simulation`] consists of parts that own their state: `queue`, `traffic`, `load`, `seed_host`, `operator`,
-//! `broadcasts`, `applications`, `workers` and `tally`. The other submodules handle events, which involves several parts: they
-//! perform the cores' effects, model Raft and apply faults.
+//! `broadcasts`, `applications`, `workers`, `witnesses` and `tally`. The other submodules handle events, which involves
+//! several parts: they perform the cores' effects, model Raft and apply faults.
 
 mod applications;
 mod broadcasts;
@@ -36,6 +36,7 @@ mod tokens;
 mod traffic;
 mod triggers;
 mod versions;
+mod witnesses;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -59,6 +60,7 @@ use raft::GlobalRaftState;
 use seed_host::SeedHost;
 use tally::RunTally;
 use traffic::Traffic;
+use witnesses::Statements;
 use workers::Workers;
 
 use crate::check::checker::Checker;
@@ -96,6 +98,7 @@ pub struct Simulation {
     broadcasts: Broadcasts,
     applications: Applications,
     workers: Workers,
+    statements: Statements,
     checker: Checker,
     tally: RunTally,
     phase: RunPhase,
@@ -124,6 +127,7 @@ impl Simulation {
             broadcasts: Broadcasts::default(),
             applications: Applications::default(),
             workers: Workers::default(),
+            statements: Statements::default(),
             checker,
             tally: RunTally::default(),
             phase: RunPhase::Chaos,
@@ -218,6 +222,7 @@ impl Simulation {
             SimEvent::CandidacyFails(peer, id) => self.fail_candidacy(peer, id),
             SimEvent::CandidaciesDue(peer) => self.retry_candidacies(peer),
             SimEvent::ReleaseDue(release) => self.release(release),
+            SimEvent::ExitReportDue(peer, statement) => self.report_exit(peer, *statement),
             SimEvent::LogTick => self.log_tick(),
             SimEvent::Resume(host) => self.resume(host),
             SimEvent::Fault(fault) => self.apply_fault(&fault),

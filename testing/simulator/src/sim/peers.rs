@@ -70,6 +70,7 @@ impl Simulation {
         self.observe(&Observed::Started { host });
         let start = self.peers[index].start;
         self.step_peer(index, start, Input::Start);
+        self.report_predecessors(index);
         // The statement has no effect in a small cluster, where the seeds batch nothing.
         if (index >= 20 || self.plan.swarm.is_crowded && index % 2 == 1) && self.has_process(host) {
             self.step_peer(index, start, Input::ReadsServices(false));
@@ -147,6 +148,7 @@ impl Simulation {
             tamper_with_reports(self.plan.injected_bug, &mut effects);
             self.checker.observe(self.now, &Observed::ChangesReported { peer, effects: &effects, view });
         }
+        self.update_statement(index);
         let work = work_of_peer(&effects);
         let omits_leave =
             effects.iter().any(|it| matches!(it, Effect::Warn(text) if text.contains("without leaving")));

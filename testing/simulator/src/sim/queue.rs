@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coterie_common::wire::message::SeedId;
+use coterie_common::wire::message::{ExitStatement, SeedId};
 use coterie_common::{Address, Finding, Instant, MemberId, ProbeOrder, RunId, Version};
 use coterie_peer::core::{Input as PeerInput, SeedSlot};
 use coterie_seed::core::{Entry, Input as SeedInput};
@@ -111,6 +111,8 @@ pub(super) enum SimEvent {
     CandidacyFails(usize, coterie_peer::core::CandidacyId),
     /// An application has finished its work on some shards.
     ReleaseDue(Release),
+    /// The witness of this peer reports the statement of a process that has ended.
+    ExitReportDue(usize, Box<ExitStatement>),
     LogTick,
     Resume(Host),
     Fault(Fault),

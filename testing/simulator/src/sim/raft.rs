@@ -399,6 +399,7 @@ impl Simulation {
             let commit = self.raft.commit_next(&self.seeds[index].replica, &slot);
             if let Payload::Entry(entry) = &slot.payload {
                 self.note_entry(entry);
+                self.note_proved_exits(entry);
             }
             self.checker.commit(self.now, &commit);
         }

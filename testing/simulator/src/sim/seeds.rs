@@ -106,6 +106,7 @@ impl Simulation {
             self.observe(&Observed::VersionsStated { by: Host::Seed(index), seed, versions });
         }
         let input = self.tamper_with_seed_input(index, input);
+        self.note_exit_report(index, &input);
         let SeedHost { process, id, .. } = &mut self.seeds[index];
         let start = process.start;
         let local = process.local(self.now);
