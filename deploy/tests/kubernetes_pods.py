@@ -19,7 +19,7 @@ import tempfile
 import threading
 import time
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from kubernetes_api import REPOSITORY, run
@@ -58,6 +58,8 @@ class Pod:
     address: str
     probed_from: float = 0
     ready_until: float = 0
+    # The directory on the host of each emptyDir volume, by the volume's name.
+    empty_directories: dict = field(default_factory=dict)
 
     def get(self, port_name, path):
         """Returns the status and the body of an HTTP request from outside the pod, or (None, "")."""
@@ -87,6 +89,13 @@ class Pod:
         """Returns the JSON at `url`, as another container of the pod would get it."""
         curl = ["curl", "--silent", "--fail", "--noproxy", "*", url]
         return json.loads(run("nsenter", "--net", "--target", self.state()["Pid"], *curl).stdout)
+
+    def get_from_socket(self, path):
+        """Returns the JSON at `path` of the peer's socket, as another user with the pod's fsGroup would get it."""
+        group = self.manifest["spec"]["securityContext"]["fsGroup"]
+        user = ["setpriv", "--reuid=1000", "--regid=1000", f"--groups={group}"]
+        curl = ["curl", "--silent", "--fail", "--noproxy", "*", "--unix-socket", "peer.sock", f"http://localhost{path}"]
+        return json.loads(run(*user, *curl, cwd=self.empty_directories["peer-socket"]).stdout)
 
     def state(self):
         return json.loads(run("docker", "inspect", "--format", "{{json .State}}", self.docker_name).stdout)
@@ -178,8 +187,8 @@ class Pods(Kubelet):
 
         fields = {"metadata.name": name, "status.podIP": address}
         for variable in container.get("env", []):
-            field = variable.get("valueFrom", {}).get("fieldRef", {}).get("fieldPath")
-            variables[variable["name"]] = fields[field] if field else expand(variable.get("value", ""))
+            path = variable.get("valueFrom", {}).get("fieldRef", {}).get("fieldPath")
+            variables[variable["name"]] = fields[path] if path else expand(variable.get("value", ""))
 
         security = spec["securityContext"] | container["securityContext"]
         assert security["readOnlyRootFilesystem"] and not security["allowPrivilegeEscalation"]
@@ -195,16 +204,22 @@ class Pods(Kubelet):
         search = f"{namespace}.svc.{CLUSTER_DOMAIN} svc.{CLUSTER_DOMAIN} {CLUSTER_DOMAIN}"
         (directory / "resolv.conf").write_text(f"nameserver {self.gateway}\nsearch {search}\noptions ndots:5\n")
         volumes = {volume["name"]: volume for volume in spec.get("volumes", [])}
+        empty_directories = {}
         for mount in container.get("volumeMounts", []):
             volume = volumes[mount["name"]]
             if "secret" in volume:
                 source = self._secret(namespace, volume["secret"], directory / volume["name"], security["fsGroup"])
+            elif "emptyDir" in volume:
+                source = empty_directories[volume["name"]] = directory / volume["name"]
+                source.mkdir()
+                os.chown(source, 0, security["fsGroup"])
+                source.chmod(0o2777)
             else:
                 source = self.claim(namespace, volume["persistentVolumeClaim"]["claimName"], security["fsGroup"])
             source = (source / expand(mount.get("subPathExpr", ""))).resolve(strict=True)
             options += [f"--volume={source}:{mount['mountPath']}:{'ro' if mount.get('readOnly') else 'rw'}"]
 
-        pod = Pod(manifest, container, f"{self.prefix}-{name}", address)
+        pod = Pod(manifest, container, f"{self.prefix}-{name}", address, empty_directories=empty_directories)
         options += [f"--name={pod.docker_name}", f"--hostname={name}", f"--network={self.prefix}", f"--ip={address}"]
         run("docker", "create", "--pull=never", *options, self.image, *map(expand, container["args"]))
         self.running[name] = pod

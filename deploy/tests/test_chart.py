@@ -1,6 +1,7 @@
 """Validates the chart and the examples against a real API server."""
 
 import re
+from posixpath import dirname
 
 import pytest
 import yaml
@@ -82,6 +83,18 @@ def test_teams_pass_admission_in_their_own_namespaces(api):
     for deployment in deployments:
         api.kubectl("create", "namespace", deployment["metadata"]["namespace"])
         api.dry_run([deployment, pod_of(deployment, "example")])
+
+
+@pytest.mark.parametrize("file", ["sidecar.yaml", "sidecar-secure.yaml", "teams.yaml"])
+def test_application_shares_only_the_socket_of_its_peer(file):
+    for deployment in yaml.safe_load_all((EXAMPLES / file).read_text()):
+        spec = deployment["spec"]["template"]["spec"]
+        (application,), (peer,) = spec["containers"], spec["initContainers"]
+        variables = {it["name"]: it.get("value") for it in peer["env"]}
+        mounts = {it["mountPath"]: it for it in peer["volumeMounts"]}
+        socket, state = (mounts[dirname(variables[name])] for name in ["COTERIE_SOCKET", "COTERIE_STATE_DIR"])
+        assert socket != state and application["volumeMounts"] == [socket | {"readOnly": True}]
+        assert all({"name": it["name"], "emptyDir": {}} in spec["volumes"] for it in [socket, state])
 
 
 def test_server_rejects_a_wrong_field(api):

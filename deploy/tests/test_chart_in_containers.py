@@ -132,6 +132,20 @@ def test_insecure_cluster_survives_new_addresses(image):
         assert f" LEFT peer={deleted.address}:6001 " in log and f" DEAD_CONFIRMED dead={killed.address}:6001 " in log
         assert len(REMOVAL.findall(log)) == 2
 
+        restart_a_killed_sidecar(pods, ["web-0", "web-1"])
+
+
+def restart_a_killed_sidecar(pods, peers):
+    """The new container finds its predecessor's socket and state in the pod's volumes."""
+    before, pod = wait_for_members(pods, peers), pods[peers[0]]
+    run("docker", "kill", pod.docker_name)
+    run("docker", "start", pod.docker_name)
+    proof = re.compile(rf" EXIT_PROVED peer={pod.address}:6001 incarnation={before[peers[0]]} .*its successor")
+    wait_until("the proof of the sidecar's exit", lambda: proof.search(pods.logs()))
+    after = wait_for_members(pods, peers)
+    assert after[peers[0]] > before[peers[0]]
+    assert {it["incarnation"] for it in pod.get_from_socket("/v1/view")["members"]} == set(after.values())
+
 
 def test_secure_cluster_follows_the_manual(image, tmp_path):
     with ApiServer(with_controllers=True) as api, Pods(api, image) as pods:

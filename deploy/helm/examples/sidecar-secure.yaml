@@ -1,6 +1,6 @@
 # An application with a peer as its sidecar, for a secure cluster. The Secret coterie-join holds config.csv and
 # join.token; docs/operate/kubernetes.md creates it.
-# Replace both images. The application reads the members from http://127.0.0.1:8080/v1/view.
+# Replace both images. The application uses the HTTP API at /run/coterie/peer.sock, or at http://127.0.0.1:8080.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -15,6 +15,8 @@ spec:
       labels:
         app.kubernetes.io/name: web
     spec:
+      # Before Linux 6.9, the peer can prove a candidate's exit only with this setting. Read kubernetes.md first.
+      # shareProcessNamespace: true
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -29,6 +31,9 @@ spec:
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
+          volumeMounts:
+            # The mount is read-only, so the application can connect to the socket but cannot replace it.
+            - {name: peer-socket, mountPath: /run/coterie, readOnly: true}
       initContainers:
         - name: peer
           # This makes the container a sidecar: it starts before the application and stops after it.
@@ -48,6 +53,8 @@ spec:
             - {name: COTERIE_TOKEN_FILE, value: /etc/coterie/join.token}
             - {name: COTERIE_TAG, value: "name=$(POD_NAME),role=web"}
             - {name: COTERIE_HTTP, value: "127.0.0.1:8080"}
+            - {name: COTERIE_SOCKET, value: /run/coterie/peer.sock}
+            - {name: COTERIE_STATE_DIR, value: /var/lib/coterie-peer/state}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
             - {name: COTERIE_MESSAGES, value: "0"}
             - {name: COTERIE_PAUSE_TOLERANCE, value: 6s}
@@ -69,10 +76,15 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-          # Without a subPath, Kubernetes updates the files when the Secret changes.
           volumeMounts:
+            # Without a subPath, Kubernetes updates the files when the Secret changes.
             - {name: coterie, mountPath: /etc/coterie, readOnly: true}
+            - {name: peer-socket, mountPath: /run/coterie}
+            - {name: peer-state, mountPath: /var/lib/coterie-peer}
       volumes:
+        - {name: peer-socket, emptyDir: {}}
+        # This volume outlasts a restart of the peer's container. No other container may mount it.
+        - {name: peer-state, emptyDir: {}}
         - name: coterie
           secret:
             secretName: coterie-join

@@ -1,5 +1,5 @@
 # An application with a peer as its sidecar, for an insecure release "coterie" in the namespace "coterie".
-# Replace both images. The application reads the members from http://127.0.0.1:8080/v1/view.
+# Replace both images. The application uses the HTTP API at /run/coterie/peer.sock, or at http://127.0.0.1:8080.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -14,6 +14,8 @@ spec:
       labels:
         app.kubernetes.io/name: web
     spec:
+      # Before Linux 6.9, the peer can prove a candidate's exit only with this setting. Read kubernetes.md first.
+      # shareProcessNamespace: true
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -28,6 +30,9 @@ spec:
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
+          volumeMounts:
+            # The mount is read-only, so the application can connect to the socket but cannot replace it.
+            - {name: peer-socket, mountPath: /run/coterie, readOnly: true}
       initContainers:
         - name: peer
           # This makes the container a sidecar: it starts before the application and stops after it.
@@ -49,6 +54,8 @@ spec:
                 coterie-2.coterie.coterie.svc.cluster.local:5011"
             - {name: COTERIE_TAG, value: "name=$(POD_NAME),role=web"}
             - {name: COTERIE_HTTP, value: "127.0.0.1:8080"}
+            - {name: COTERIE_SOCKET, value: /run/coterie/peer.sock}
+            - {name: COTERIE_STATE_DIR, value: /var/lib/coterie-peer/state}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
             - {name: COTERIE_MESSAGES, value: "0"}
             - {name: COTERIE_PAUSE_TOLERANCE, value: 6s}
@@ -70,3 +77,10 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
+          volumeMounts:
+            - {name: peer-socket, mountPath: /run/coterie}
+            - {name: peer-state, mountPath: /var/lib/coterie-peer}
+      volumes:
+        - {name: peer-socket, emptyDir: {}}
+        # This volume outlasts a restart of the peer's container. No other container may mount it.
+        - {name: peer-state, emptyDir: {}}

@@ -30,6 +30,8 @@ spec:
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
+          volumeMounts:
+            - {name: peer-socket, mountPath: /run/coterie, readOnly: true}
       initContainers:
         - name: peer
           restartPolicy: Always
@@ -50,6 +52,8 @@ spec:
             - {name: COTERIE_SERVICE, value: "shop:8000"}
             - {name: COTERIE_HEALTH_CHECK, value: tcp}
             - {name: COTERIE_HTTP, value: "127.0.0.1:8080"}
+            - {name: COTERIE_SOCKET, value: /run/coterie/peer.sock}
+            - {name: COTERIE_STATE_DIR, value: /var/lib/coterie-peer/state}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
             - {name: COTERIE_MESSAGES, value: "0"}
             - {name: COTERIE_PAUSE_TOLERANCE, value: 6s}
@@ -71,7 +75,11 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: coterie, mountPath: /etc/coterie, readOnly: true}
+            - {name: peer-socket, mountPath: /run/coterie}
+            - {name: peer-state, mountPath: /var/lib/coterie-peer}
       volumes:
+        - {name: peer-socket, emptyDir: {}}
+        - {name: peer-state, emptyDir: {}}
         - name: coterie
           secret:
             secretName: coterie-join
@@ -106,6 +114,8 @@ spec:
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
+          volumeMounts:
+            - {name: peer-socket, mountPath: /run/coterie, readOnly: true}
       initContainers:
         - name: peer
           restartPolicy: Always
@@ -126,6 +136,8 @@ spec:
             - {name: COTERIE_SERVICE, value: "billing:8000"}
             - {name: COTERIE_HEALTH_CHECK, value: tcp}
             - {name: COTERIE_HTTP, value: "127.0.0.1:8080"}
+            - {name: COTERIE_SOCKET, value: /run/coterie/peer.sock}
+            - {name: COTERIE_STATE_DIR, value: /var/lib/coterie-peer/state}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
             - {name: COTERIE_MESSAGES, value: "0"}
             - {name: COTERIE_PAUSE_TOLERANCE, value: 6s}
@@ -147,7 +159,11 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: coterie, mountPath: /etc/coterie, readOnly: true}
+            - {name: peer-socket, mountPath: /run/coterie}
+            - {name: peer-state, mountPath: /var/lib/coterie-peer}
       volumes:
+        - {name: peer-socket, emptyDir: {}}
+        - {name: peer-state, emptyDir: {}}
         - name: coterie
           secret:
             secretName: coterie-join
