@@ -46,17 +46,18 @@ fn readers_see_only_the_option_of_a_failing_hook() {
         let head = format!("GET {path} HTTP/1.1\r\nVia: proxy\r\nAuthorization: Bearer reader");
         http_request(addresses[node], &head, "").2
     };
-    let mut sources = vec![format!("{} warns", cluster.address(2))];
-    sources.extend(cluster.seeds().map(|seed| format!("seed {}", cluster.address(seed))));
-    let wait_for = |warnings: &[String]| {
-        for text in sources.iter().flat_map(|it| warnings.iter().map(move |text| format!("{it}: {text}"))) {
-            wait_until(&text, || read(0, "/v1/problems").contains(&text));
+    let seeds = [0, 1].map(|seed| format!("seed {}", cluster.address(seed)));
+    let wait_for = |peers: &str, warnings: &[String]| {
+        for source in [peers, &seeds[0], &seeds[1]] {
+            for text in warnings.iter().map(|warning| format!("{source}: {warning}")) {
+                wait_until(&text, || read(0, "/v1/problems").contains(&text));
+            }
         }
     };
     // `--on-death` skips the deaths before its node's first view. The other warnings show that each node has one.
-    wait_for(&warnings[..3]);
+    wait_for("2 members warn", &warnings[..3]);
     cluster.kill(3);
-    wait_for(&warnings);
+    wait_for(&format!("{} warns", cluster.address(2)), &warnings);
 
     let assert_public = |source: &str, text: &str, lists_warnings: bool| {
         assert!(!text.contains(SECRET) && !text.contains("exit status"), "{source}: {text}");
