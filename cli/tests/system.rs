@@ -11,6 +11,7 @@ mod cluster;
 mod consul_api;
 mod elections;
 mod everything;
+mod exits;
 mod http;
 mod json_neighbour;
 mod recovery;

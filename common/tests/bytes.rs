@@ -1032,6 +1032,33 @@ fn seventh_version_matches_recorded_bytes() {
     assert!(std::fs::read_to_string(path).unwrap() == lines, "the encodings are now:\n{lines}");
 }
 
+fn eighth_version() -> Vec<Message> {
+    use coterie_common::wire::message::{ExitMessage, ExitReport, ExitStatement, Witness};
+
+    let member = MemberId { address: at(2), incarnation: Incarnation(3) };
+    let statement = ExitStatement::new(ClusterId([7; 16]), member, &SecretKey::from_bytes([1; 32]));
+    let report = |witness| Box::new(ExitReport::new(statement.clone(), witness));
+    let sessions = [
+        ExitMessage::Report(report(Witness::Supervisor)),
+        ExitMessage::WitnessRequest(member),
+        ExitMessage::Witness(Some(Witness::Peer(at(4)))),
+    ];
+    let mesh = Message::Mesh(MeshMessage::Exit(report(Witness::Successor(at(2)))));
+    sessions.map(|it| Message::Session(SessionMessage::Exit(it))).into_iter().chain([mesh]).collect()
+}
+
+#[test]
+fn eighth_version_matches_recorded_bytes() {
+    let mut lines = String::new();
+    for message in eighth_version() {
+        let frames = codec::encode(&message, Wire::Native, at(1));
+        writeln!(lines, "{} {} {}", message.version(), kind(&message), hex(&frames[4..])).unwrap();
+        assert_eq!(codec::decode(&frames[4..]).unwrap().message, Some(message));
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bytes/messages-8.txt");
+    assert!(std::fs::read_to_string(path).unwrap() == lines, "the encodings are now:\n{lines}");
+}
+
 /// Another version of the library may compress differently, so this test fixes only what a receiver must accept.
 #[test]
 fn recorded_compressed_payload_expands() {
@@ -1083,6 +1110,7 @@ fn every_message_kind_is_covered() {
             .chain(state_messages())
             .chain(silence_messages())
             .chain(operator_messages())
+            .chain(eighth_version())
             .chain(transfer_messages().map(|(message, _)| message));
         let kinds: BTreeSet<String> =
             messages().into_iter().chain(later).map(|message| kind(&message)).collect();

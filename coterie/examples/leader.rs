@@ -35,7 +35,15 @@ async fn work(store: &str, leadership: &Leadership, value: &str) {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let store = std::env::args().nth(1).ok_or("usage: leader STORE_ADDRESS")?;
-    let member = coterie::join("127.0.0.1:0").await?;
+    let mut join = coterie::join("127.0.0.1:0");
+    if let Some(file) = std::env::var_os("COTERIE_TOKEN_FILE") {
+        join = join.token_file(file);
+    }
+    // The work ends with this process, so the host's peer may end the lease as soon as it sees the exit.
+    if let Some(socket) = std::env::var_os("PEER_SOCKET") {
+        join = join.witness(socket);
+    }
+    let member = join.await?;
     println!("{} joined the cluster", member.address());
     let value = format!("by {}", member.address());
     loop {

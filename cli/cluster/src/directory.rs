@@ -116,6 +116,15 @@ impl Directory {
         self.path.join(ORDERS)
     }
 
+    /// Returns the `--state-dir` of the peer at `address`.
+    pub fn state_path(&self, address: Address) -> PathBuf {
+        self.path.join("data").join(format!(
+            "peer_{}_{}",
+            file_name_part(&address.ip().to_string()),
+            address.port()
+        ))
+    }
+
     /// Returns the records of the cluster's nodes.
     pub fn nodes(&self) -> &[NodeRecord] {
         &self.nodes
@@ -190,6 +199,11 @@ impl Directory {
                 // This fails if the directory has other files, which must stay.
                 let _ = fs::remove_dir(&data);
             }
+            let state = self.state_path(node.address);
+            for file in ["peer.lock", "registrations.json", "registrations.json.lock"] {
+                remove_if_present(&state.join(file))?;
+            }
+            let _ = fs::remove_dir(&state);
             remove_if_present(&self.key_path(node.address))?;
         }
         let _ = fs::remove_dir(self.path.join("data"));

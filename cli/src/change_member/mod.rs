@@ -32,7 +32,8 @@ pub struct DrainArgs {
     member: Option<String>,
     /// Drain every member at this IP address or host name instead, with its leaderships, and keep that over a reboot
     ///
-    /// Only a `peer` with --registrations-file keeps the drain. The command names the other members on stderr. If a
+    /// Only a `peer` with --registrations-file or --state-dir keeps the drain. The command names the other members on
+    /// stderr. If a
     /// member refuses, the command drains the rest and exits with status 1.
     #[arg(long, value_name = "HOST", value_parser = parse_host, conflicts_with = "member", help_heading = "Change")]
     host: Option<String>,

@@ -306,6 +306,30 @@ fn up_shows_shards_move_after_a_kill() {
 }
 
 #[test]
+fn up_proves_a_kill_but_not_a_pause() {
+    let directory = tempfile::tempdir().unwrap();
+    let run_dir = directory.path().join("run");
+    let options =
+        ["--seeds", "1", "--peers", "3", "--lease", "60s", "--election", "jobs", "--kill-after", "1ms"];
+    let (up, lines) = spawn(&run_dir, &options);
+    let mut summaries = lines.filter_map(|line| Some(line.strip_prefix("election jobs: ")?.to_owned()));
+    assert!(summaries.nth(1).unwrap().contains(" ms after the kill of "));
+    let mut files =
+        std::fs::read_dir(&run_dir).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
+    let name = files.find(|it| it.starts_with("outputfile_seed_") && !it.contains("stderr")).unwrap();
+    let seed_log = || std::fs::read_to_string(run_dir.join(&name)).unwrap();
+    let mark = seed_log().len();
+    assert!(send_control(&run_dir, "stop leader").starts_with("done\n"));
+    wait_until("the withheld vote", || seed_log()[mark..].contains("MEMBER_UNREACHABLE"));
+    assert_eq!(
+        (seed_log().matches("EXIT_PROVED").count(), seed_log().matches("DEAD_CONFIRMED").count()),
+        (1, 1)
+    );
+    assert!(send_control(&run_dir, "resume leader").starts_with("done\n"));
+    stop_up(up);
+}
+
+#[test]
 fn up_shows_the_takeover_of_an_election() {
     let directory = tempfile::tempdir().unwrap();
     let run_dir = directory.path().join("run");

@@ -1,4 +1,4 @@
-//! Runs the cases of `cli/tests/everything` with two Python members in the cluster.
+//! Runs the cases of `cli/tests/everything` with two Python members in the cluster, and tests Python clients of a peer's socket.
 //!
 //! This program needs `python3` with `cryptography`, so `cargo test --workspace` omits it and `.ci/run` names it.
 
@@ -6,6 +6,7 @@
 
 #[path = "../everything/mod.rs"]
 mod everything;
+mod socket_clients;
 
 use std::path::Path;
 use std::process::Command;

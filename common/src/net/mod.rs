@@ -15,7 +15,9 @@ pub mod witness;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use client::{check, departures, failover, observer, problems, request, seed_source, snapshot};
+pub use client::{
+    check, departures, exit_report, failover, observer, problems, request, seed_source, snapshot,
+};
 #[cfg(feature = "cli")]
 pub use program::{arguments, options, process};
 pub use program::{

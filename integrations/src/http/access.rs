@@ -103,7 +103,7 @@ fn is_on_socket(request: &Parts) -> bool {
 }
 
 /// Whether `--socket` allows writes to `path`. A new route is refused there until this function names it.
-fn is_for_programs(path: &str) -> bool {
+pub(super) fn is_for_programs(path: &str) -> bool {
     is_candidate_path(path) || path.starts_with("/v1/registrations/")
 }
 

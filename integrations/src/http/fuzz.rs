@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use axum::body::Body;
 use axum::extract::{Query, Request};
 
-use super::access::{Endpoints, Port, has_token, is_cross_origin, is_local, parse_secrets};
-use super::candidates::{ReleaseJson, parse_ttl, renewed_candidate};
+use super::access::{Endpoints, Port, has_token, is_cross_origin, is_for_programs, is_local, parse_secrets};
+use super::candidates::{GroupCandidateQuery, ReleaseJson, parse_ttl, renewed_candidate};
 use super::connections::is_urgent;
 use super::history::HistoryParameters;
 use super::long_poll::{if_none_match, parse_wait};
@@ -39,6 +39,11 @@ pub fn http_request(head: &str, body: &[u8]) {
     if let Some(prefix) = proxies::prefix(headers) {
         assert!(!prefix.starts_with("//") && !is_local(&request));
     }
+    let path = request.uri.path();
+    assert!(
+        !is_for_programs(path) || !["/v1/leave", "/v1/drain", "/v1/tags", "/v1/broadcast"].contains(&path)
+    );
+    let _ = Query::<GroupCandidateQuery>::try_from_uri(&request.uri);
     if let Some(cursor) = if_none_match(headers) {
         assert_eq!(cursor.to_string().parse(), Ok(cursor));
     }

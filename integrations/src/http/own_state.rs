@@ -47,7 +47,7 @@ pub(crate) struct DrainQuery {
     put,
     path = "/v1/drain",
     params(("resign" = Option<bool>, Query, description = "If `true`, the peer also gives up its leaderships, and wins no others until the mode ends"),
-        ("persist" = Option<bool>, Query, description = "If `true`, the mode outlasts a restart. It needs `--registrations-file`"),
+        ("persist" = Option<bool>, Query, description = "If `true`, the mode outlasts a restart. It needs `--registrations-file` or `--state-dir`"),
         ("reason" = Option<String>, Query, description = "The reason that the commands and the page show. The first 80 bytes count")),
     responses((status = 204, description = "The peer is draining"), Problem)
 )]
@@ -61,7 +61,7 @@ pub(crate) async fn drain(
     let requester = Requester(DrainCause::claim(&requester.0, &reason));
     let store = shared.node.registrations().filter(|_| persist);
     if store.as_ref().is_some_and(|store| !store.has_file()) {
-        let detail = "persist=true needs a peer with --registrations-file";
+        let detail = "persist=true needs a peer with --registrations-file or --state-dir";
         return Err(Problem(StatusCode::CONFLICT, detail.to_owned()));
     }
     // The drain continues if the client disconnects, so it must be saved then too.

@@ -214,7 +214,7 @@ impl Registrations {
     /// Saves an operator's drain in the file, or its end if `reason` is `None`. The error says why it is not saved.
     pub async fn save_drain(&self, reason: Option<String>, resigns: bool) -> Result<(), String> {
         if reason.is_some() && !self.has_file() {
-            return Err("the peer runs without --registrations-file".to_owned());
+            return Err("the peer runs without --registrations-file or --state-dir".to_owned());
         }
         self.set_node_drain(reason, resigns).await.map_err(|error| error.to_string())
     }

@@ -1,4 +1,4 @@
-//! The entry point through which `testing/fuzz` reaches the options for services. It is not a stable API.
+//! The entry points through which `testing/fuzz` reaches private parsers. They are not a stable API.
 
 use clap::{Args, Command, FromArgMatches};
 
@@ -11,4 +11,9 @@ pub fn services(service: &str, check: &str) {
     if let Ok(args) = matches.and_then(|matches| ServiceArgs::from_arg_matches(&matches)) {
         let _ = args.plan();
     }
+}
+
+/// Parses `text` as the record in a state directory.
+pub fn state_record(text: &str) {
+    super::state_dir::record::check_round_trip(text);
 }

@@ -51,5 +51,6 @@ pub use {
     api::start_integrations,
     candidate::ShardGroupArg,
     options::{MemberArgs, PeerArgs, PreparedPeer, main, parse_election},
+    state_dir::statement_of_ended_peer,
     tags::parse_tag,
 };

@@ -3,8 +3,8 @@
 use coterie_common::history::HistoryMessage;
 use coterie_common::state::record::{Record, RecordUpdate};
 use coterie_common::wire::message::{
-    MonitorMessage, Note, Reachability, ReachabilityProposal, Relay, RenewalMessage, SeedReport,
-    TransferMessage,
+    ExitMessage, ExitReport, ExitStatement, MonitorMessage, Note, Reachability, ReachabilityProposal, Relay,
+    RenewalMessage, SeedReport, TransferMessage, Witness,
 };
 use coterie_common::{ServiceInstance, ServiceUpdate};
 
@@ -44,6 +44,18 @@ impl Player {
             ![" pong ", "grant ", " soft-state "].iter().any(|routine| line.contains(routine))
         });
         lines
+    }
+
+    /// Parses `6001#3s supervisor`. Only a member with the suffix `s` signs its statement.
+    fn exit_report(&self, words: Words<'_>) -> Box<ExitReport> {
+        let (member, own) = (member(words.at(0)), self.core.registry().cluster());
+        let cluster = words.key("cluster").map_or(own, cluster).unwrap();
+        let signer = words.key("key").or(words.at(0).strip_suffix('s'));
+        let signed = ExitStatement::new(cluster, member.id, &key(signer.unwrap_or("6999#1")));
+        let statement = ExitStatement { run_id: member.life, proof: signer.and(signed.proof), ..signed };
+        let peer = words.key("peer").map(address).map(Witness::Peer);
+        let witness = peer.or(words.key("successor").map(address).map(Witness::Successor));
+        Box::new(ExitReport::new(statement, witness.unwrap_or(Witness::Supervisor)))
     }
 
     pub(super) fn parse_session_command(&mut self, id: SessionId, words: Words<'_>) -> Input {
@@ -116,6 +128,8 @@ impl Player {
             }),
             "revoke" => SessionMessage::Revoke(Revoked::Member(words::id(rest.at(0)))),
             "present" => SessionMessage::Renewal(RenewalMessage::Present(tokens::parse_renewal(rest))),
+            "exit" => SessionMessage::Exit(ExitMessage::Report(self.exit_report(rest))),
+            "witness" => SessionMessage::Exit(ExitMessage::WitnessRequest(words::id(rest.at(0)))),
             "tokens" => SessionMessage::TokensRequest,
             "short-timeouts" => SessionMessage::SilenceMax(Duration::ZERO),
             "status" => SessionMessage::StatusRequest,
@@ -224,6 +238,7 @@ impl Player {
                 let report = SeedReport { settings: settings.into_iter().collect(), ..SeedReport::default() };
                 MeshMessage::Monitor(MonitorMessage::Report(Box::new(report)))
             }
+            "exit" => MeshMessage::Exit(self.exit_report(rest)),
             "repair" => MeshMessage::Repair { member: id(rest.at(0)), target: address(rest.at(1)) },
             other => panic!("unknown seed command {other:?}"),
         };

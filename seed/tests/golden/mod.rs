@@ -41,6 +41,8 @@
 //!                                       a ballot and an entry that end a member's campaigns
 //! s1 votes 1.1 refused unreachable | commit 7 unreachable 6001#3 | s1 proposes reachable 1.2 6001#3 after=7
 //!                                       a vote and an entry that mark a member, and a ballot that clears the mark
+//! 1 exit 6001#3s supervisor | s1 exit 6001#3 successor=6001      a witness's report; `peer=` names a third kind of witness,
+//!                                       `key=` another member's signature, and `cluster=` another cluster
 //! 1 revoke 6001#3 | commit 5 lease 8s   an operator's revocation; the entry that records the lease
 //! 1 present ... | s1 renewal ...        join tokens and their renewal; see `tokens`
 //! 1 operator | 1 events                 the start of an operator's request; a query of the history
@@ -154,7 +156,10 @@ fn ballot(text: &str) -> BallotId {
 
 /// Parses a probe target such as `6001/7`: an address and a run ID.
 fn target(text: &str) -> ProbeTarget {
-    let (at, run_id) = text.split_once('/').unwrap_or_else(|| panic!("{text:?} is not a probe target"));
+    let Some((at, run_id)) = text.split_once('/') else {
+        let member = member(text);
+        return ProbeTarget { address: member.id.address, run_id: member.life };
+    };
     ProbeTarget { address: address(at), run_id: RunId(number(run_id)) }
 }
 
@@ -370,7 +375,8 @@ impl Player {
             }
             Effect::Propose(entry) => {
                 self.proposed.push(entry.clone());
-                format!("propose p{} {}", self.proposed.len(), show_entry(entry))
+                let exits: String = entry.exits().values().map(|it| format!(" proved by {it}")).collect();
+                format!("propose p{} {}{exits}", self.proposed.len(), show_entry(entry))
             }
             Effect::Probe(order) => {
                 let address = order.address;

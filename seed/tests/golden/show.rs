@@ -30,6 +30,7 @@ pub(super) fn show_message(message: &Message) -> String {
 fn show_session(message: &SessionMessage) -> String {
     match message {
         SessionMessage::Cluster(cluster) => format!("cluster {}", show_cluster(*cluster)),
+        SessionMessage::Exit(message) => format!("{message:?}"),
         SessionMessage::SilenceMax(limit) => format!("session-timeout {limit:?}"),
         SessionMessage::Leads(is_leader) => format!("is-leader {is_leader}"),
         SessionMessage::PingEvery(time) => format!("ping-every {time:?}"),
@@ -216,6 +217,7 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
         MeshMessage::Request { number, forwarded } => {
             format!("request {number} {}", show_forwarded(forwarded))
         }
+        MeshMessage::Exit(report) => format!("exit {}", report.statement.member),
         MeshMessage::Reply { number, answer } => format!("reply {number} {}", show_answer(answer)),
         MeshMessage::RegisterProposal(p) => {
             let joiner = show_joiner(&p.joiner);

@@ -225,7 +225,7 @@ fn entry_of_version_8_ends_with_its_extensions() {
     let member = MemberId { address: at(1), incarnation: Incarnation(3) };
     let exits = [(member, Witness::Supervisor)].into();
     let entry = Entry::new(Body::Deaths(Vec::new())).with_exits(&exits);
-    assert_eq!(hex(&to_bytes(&entry)), "EXPECT");
+    assert_eq!(hex(&to_bytes(&entry)), "0800060001010901007f000001010300");
     let (read, next): (Entry, u8) = from_trusted_bytes(&to_bytes(&(&entry, 7_u8))).unwrap();
     assert_eq!((read.exits(), read, next), (exits, entry, 7));
     assert_eq!(hex(&to_bytes(&Entry::new(Body::Upgrade(Version::EIGHTH)))), "08000b0800");

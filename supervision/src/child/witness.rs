@@ -3,21 +3,21 @@
 //! The proof has three parts, and the supervisor reports nothing if one is missing:
 //!
 //! - The wrapper's pidfd is readable.
-//! - The command's process group and session have no process, not even a zombie.
+//! - The command's process group and session have no process with a running thread. A zombie counts as ended only if its
+//!   pidfd is readable, because a process also appears as one when only its first thread has ended.
 //! - No process holds the pipe that the command has inherited. That covers descendants that start a session of their own.
 
+use std::fs;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::time::Duration;
 
+use coterie_common::Backoff;
 use coterie_common::identity::seed_list::{SeedEntry, SeedList};
 use coterie_common::net::diagnostics::print_line;
-use coterie_common::net::observer::Observer;
+use coterie_common::net::exit_report::report_exit;
 use coterie_common::net::platform::{Process, session_of};
-use coterie_common::net::{Authenticator, Failure};
-use coterie_common::wire::message::{ExitMessage, ExitReport, ExitStatement, SessionMessage, Witness};
-use coterie_common::{Backoff, Feature};
-use futures_util::FutureExt;
-use futures_util::future::join_all;
+use coterie_common::wire::message::{ExitReport, ExitStatement, Witness};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process_group};
 use tokio::io::AsyncReadExt;
@@ -29,12 +29,6 @@ const POLL_PAUSE: (Duration, Duration) = (Duration::from_millis(1), Duration::fr
 
 /// The least time that the processes have to end, if the lease is about to end or no command runs.
 const PROOF_TIME_MIN: Duration = Duration::from_secs(1);
-
-/// The time for the report after the proof. A service manager restarts the wrapper only when the supervisor has ended.
-const REPORT_TIME_MAX: Duration = Duration::from_secs(2);
-
-/// The first and the longest pause before a seed is dialled again.
-const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// A wrapper's exit statement, and the seeds to send it to.
 #[derive(Debug, PartialEq, Eq)]
@@ -53,11 +47,7 @@ impl Testimony {
 
     /// Reports the exit if it is proved within `time`. `marker` is the reading end of the command's pipe.
     pub(super) async fn give(self, wrapper: &Process, group: Option<Pid>, marker: OwnedFd, time: Duration) {
-        let (Ok(auth), Ok(mut marker)) =
-            (Authenticator::for_seeds(&self.seeds), pipe::Receiver::from_owned_fd(marker))
-        else {
-            return;
-        };
+        let Ok(mut marker) = pipe::Receiver::from_owned_fd(marker) else { return };
         let ended = async move {
             wrapper.ended().await;
             loop {
@@ -68,62 +58,73 @@ impl Testimony {
                 }
             }
             let mut backoff = Backoff::new(POLL_PAUSE.0, POLL_PAUSE.1);
-            while group.is_some_and(|it| !is_gone(it.as_raw_nonzero().get().unsigned_abs())) {
-                sleep(backoff.next_delay()).await;
+            loop {
+                match group.map_or(Remains::Nothing, remains_of) {
+                    Remains::Nothing => return true,
+                    Remains::Running(process) => process.ended().await,
+                    Remains::Unknown => sleep(backoff.next_delay()).await,
+                }
             }
-            true
         };
-        let proof = timeout(time.max(PROOF_TIME_MIN), ended).map(Result::unwrap_or_default).shared();
-        let report = ExitReport::new(self.statement, Witness::Supervisor);
-        // The sessions open while the processes end.
-        let sends = self.seeds.iter().map(|seed| keep_sending(&auth, seed, &report, proof.clone()));
-        let out_of_time = async {
-            if proof.clone().await {
-                sleep(REPORT_TIME_MAX).await;
-            } else {
+        let proof = async {
+            let is_proved = timeout(time.max(PROOF_TIME_MIN), ended).await.unwrap_or_default();
+            if !is_proved {
                 print_line(
                     "coterie: a process of the command still exists, so the successor waits for the lease",
                 );
             }
+            is_proved.then(|| ExitReport::new(self.statement, Witness::Supervisor))
         };
-        tokio::select! {
-            biased;
-            () = out_of_time => {}
-            _ = join_all(sends) => {}
-        }
+        report_exit(&self.seeds, proof).await;
     }
 }
 
-/// Sends `report` to `seed` as soon as `proof` is true. Retries until that seed has it, or is too old for it.
-async fn keep_sending(
-    auth: &Authenticator,
-    seed: &SeedEntry,
-    report: &ExitReport,
-    proof: impl Future<Output = bool> + Clone,
-) {
-    let mut backoff = Backoff::new(RETRY_PAUSE.0, RETRY_PAUSE.1);
-    let send = async || {
-        let mut session = Observer::open(auth, &seed.to_string()).await?;
-        session.round_trip().await?;
-        if session.supports(Feature::ProvedExits) && proof.clone().await {
-            session.send(SessionMessage::Exit(ExitMessage::Report(Box::new(report.clone()))));
-            session.round_trip().await?;
-        }
-        Ok::<_, Failure>(())
-    };
-    while send().await.is_err() {
-        sleep(backoff.next_delay()).await;
-    }
+/// What is left of a command's process group and session.
+enum Remains {
+    Nothing,
+    /// This process, and perhaps others.
+    Running(Process),
+    /// There may be a process that this one cannot watch.
+    Unknown,
 }
 
-/// Returns whether no process is left in the process group or the session with the ID `group`.
-///
-/// The session covers a child such as `timeout`, which starts a group of its own. Only Linux can list it.
+/// Returns whether every process has ended that is in the process group or the session with the ID `group`.
 pub fn is_gone(group: u32) -> bool {
-    let Some(group) = group.try_into().ok().and_then(Pid::from_raw) else { return false };
-    let is_in_session = |pid: u32| session_of(pid) == Some(group.as_raw_nonzero().get());
-    test_kill_process_group(group) == Err(Errno::SRCH)
-        && std::fs::read_dir("/proc").is_ok_and(|entries| {
-            !entries.flatten().filter_map(|it| it.file_name().to_str()?.parse().ok()).any(is_in_session)
-        })
+    let group = group.try_into().ok().and_then(Pid::from_raw);
+    group.is_some_and(|group| matches!(remains_of(group), Remains::Nothing))
+}
+
+/// Looks at the whole session, which covers a child such as `timeout` that starts a group of its own.
+///
+/// It cannot wait for an empty group, because the first process of some containers never reaps the zombies.
+fn remains_of(group: Pid) -> Remains {
+    let can_list = match test_kill_process_group(group) {
+        Err(Errno::SRCH) => true,
+        Ok(()) => lists_every_process(),
+        Err(_) => false,
+    };
+    let Some(entries) = can_list.then(|| fs::read_dir("/proc").ok()).flatten() else {
+        return Remains::Unknown;
+    };
+    for entry in entries {
+        let Ok(entry) = entry else { return Remains::Unknown };
+        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
+        match session_of(pid) {
+            Ok(session) if session == group.as_raw_nonzero().get() => {}
+            Err(error) if Errno::from_io_error(&error) != Some(Errno::SRCH) => return Remains::Unknown,
+            Ok(_) | Err(_) => continue,
+        }
+        match Process::with_id(pid) {
+            Ok(process) if process.has_ended() => {}
+            Ok(process) => return Remains::Running(process),
+            Err(_) => return Remains::Unknown,
+        }
+    }
+    Remains::Nothing
+}
+
+/// Returns whether `/proc` belongs to this PID namespace, and hides no process of another user.
+fn lists_every_process() -> bool {
+    fs::read_link("/proc/self").is_ok_and(|own| own == Path::new(&std::process::id().to_string()))
+        && fs::read_to_string("/proc/self/mounts").is_ok_and(|mounts| !mounts.contains("hidepid="))
 }

@@ -22,6 +22,7 @@ pub(crate) fn target(input: &[u8]) {
     coterie_common::net::fuzz::socket_table_row(&text);
     #[cfg(unix)]
     coterie_supervision::child::fuzz::supervisor_order(&text);
+    coterie_peer::tokio_shell::fuzz::state_record(&text);
     coterie_cli::up::fuzz::prompt_line(&text);
     let _ = text.parse::<Proof>();
     check_round_trip::<Address>(&text);

@@ -2,6 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
+mod exits;
 mod failures;
 mod maintenance;
 

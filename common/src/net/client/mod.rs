@@ -2,6 +2,7 @@
 
 pub mod check;
 pub mod departures;
+pub mod exit_report;
 pub mod failover;
 pub mod observer;
 pub mod problems;

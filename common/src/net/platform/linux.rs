@@ -84,7 +84,8 @@ pub(super) fn peer_pidfd(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
 }
 
 /// Returns the ID of a process's session. It is 0 for a kernel thread, which `rustix` cannot return.
-pub(super) fn session_of(pid: libc::pid_t) -> Option<libc::pid_t> {
+pub(super) fn session_of(pid: libc::pid_t) -> io::Result<libc::pid_t> {
     // SAFETY: the call takes no pointer.
-    Some(unsafe { libc::getsid(pid) }).filter(|session| *session >= 0)
+    let session = unsafe { libc::getsid(pid) };
+    if session >= 0 { Ok(session) } else { Err(io::Error::last_os_error()) }
 }

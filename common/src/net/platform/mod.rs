@@ -147,13 +147,13 @@ pub fn is_on_local_file_system(file: &std::fs::File) -> bool {
     rustix::fs::fstatfs(file).is_ok_and(|it| LOCAL.contains(&(it.f_type as u32)))
 }
 
-/// Returns the ID of the session of the process `pid`, or `None` if there is no such process. Only Linux finds one.
-pub fn session_of(pid: u32) -> Option<i32> {
+/// Returns the ID of the session of the process `pid`. It fails on other systems than Linux.
+pub fn session_of(pid: u32) -> std::io::Result<i32> {
     #[cfg(target_os = "linux")]
-    return linux::session_of(pid.try_into().ok()?);
+    return linux::session_of(pid.cast_signed());
     #[cfg(not(target_os = "linux"))]
     {
         let _ = pid;
-        None
+        Err(std::io::ErrorKind::Unsupported.into())
     }
 }

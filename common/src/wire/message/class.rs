@@ -33,6 +33,8 @@ pub enum RateLimit {
     Registrations,
     /// For hints, each of which costs a probe.
     Hints,
+    /// For reports of exits. They do not count as `Requests`, so a witness with many can still send its own.
+    Exits,
     /// No limit here, because the message only replaces the session's state, or its handler bounds the work.
     Notices,
     /// No limit, because released clients may send these at any rate. Add no request to this group.
@@ -48,7 +50,7 @@ impl SessionMessage {
             | SessionMessage::Broadcast { .. }
             | SessionMessage::Confirm(_)
             | SessionMessage::Revoke(_)
-            | SessionMessage::Exit(ExitMessage::Report(_) | ExitMessage::WitnessRequest(_))
+            | SessionMessage::Exit(ExitMessage::WitnessRequest(_))
             | SessionMessage::Renewal(RenewalMessage::Present(_))
             | SessionMessage::Operator(OperatorMessage::PermitRequest(_)) => {
                 Class::ToSeed(RateLimit::Requests)
@@ -74,6 +76,7 @@ impl SessionMessage {
 
             SessionMessage::Transfer(TransferMessage::Fetch(_)) => Class::ToSeed(RateLimit::Fetches),
             SessionMessage::Register(_) => Class::ToSeed(RateLimit::Registrations),
+            SessionMessage::Exit(ExitMessage::Report(_)) => Class::ToSeed(RateLimit::Exits),
             SessionMessage::Hint { .. } => Class::ToSeed(RateLimit::Hints),
 
             SessionMessage::Cluster(_)

@@ -79,7 +79,7 @@ impl FromStr for ExitStatement {
 /// The process that has seen a member's exit. It names itself, so only the history and the logs use the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Witness {
-    /// The supervisor of `coterie lead`.
+    /// The supervisor of `coterie lead`, or `coterie up` for one of its peers.
     Supervisor,
     /// The peer at this address, to whose socket the member was connected.
     Peer(Address),

@@ -36,8 +36,9 @@ const NO_DESCRIPTOR_PAUSE: Duration = Duration::from_millis(50);
 
 /// Listens at `path`. It replaces only a socket at which no process listens, and keeps that file's mode and group.
 pub(crate) fn bind(path: &Path) -> Result<BoundSocket, String> {
-    let address =
-        SockAddr::unix(path).map_err(|_| "the path is too long for a Unix socket; use at most 103 bytes")?;
+    let address = SockAddr::unix(path).map_err(
+        |_| "the path is too long for a Unix socket; use a shorter one, of about 100 bytes at most",
+    )?;
     let failed = |error: io::Error| format!("cannot listen: {error}");
     let new_socket =
         || Socket::new(Domain::UNIX, Type::STREAM, None).and_then(|it| it.set_nonblocking(true).map(|()| it));

@@ -1,11 +1,20 @@
 //! Sends the reports of the exits that this peer has witnessed.
 
-use coterie_common::wire::message::{ExitMessage, SessionMessage};
+use coterie_common::wire::message::{ExitMessage, ExitReport, SessionMessage};
 use coterie_common::{Feature, Message};
 
 use crate::core::Peer;
 
 impl Peer {
+    pub(super) fn handle_exit_proved(&mut self, report: ExitReport) {
+        let member = report.statement.member;
+        if !self.exits.insert(self.cx.now, report) {
+            self.cx.warn(format!(
+                "too many exits wait for the seeds, so the successors of {member} wait for its lease"
+            ));
+        }
+    }
+
     /// Sends the reports that are due. It needs no membership, because a successor's join waits for its report.
     pub(super) fn poll_exits(&mut self) {
         if self.exits.is_empty() {

@@ -149,7 +149,7 @@ impl Peer {
                 CandidacyRequest::Explain(text) => self.shard_groups.explain(id, text),
                 CandidacyRequest::Fail => self.shard_groups.fail(id),
             },
-            Input::ExitProved(report) => self.exits.insert(self.cx.now, *report),
+            Input::ExitProved(report) => self.handle_exit_proved(*report),
             Input::Stop => self.handle_stop(),
         }
     }

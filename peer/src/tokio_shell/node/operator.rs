@@ -191,7 +191,7 @@ async fn save(store: Option<Arc<dyn DrainStore>>, request: ChangeRequest) -> Res
         (change, Some(store)) => {
             store.save(Some(request.reason), change == MemberChange::Drain { resigns: true }).await
         }
-        (_, None) => Err("only a `peer` with --registrations-file keeps a drain".to_owned()),
+        (_, None) => Err("only a `peer` with --registrations-file or --state-dir keeps a drain".to_owned()),
     }
 }
 

@@ -4,7 +4,7 @@
 //! that the peer has ended. It reports that as soon as no client of that peer can still be working.
 
 mod kernel;
-mod record;
+pub(super) mod record;
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
@@ -98,8 +98,6 @@ async fn lock_directory(path: &Path) -> Result<(File, String), String> {
     if !bytes.starts_with(HEADER.as_bytes()) && bytes.iter().any(|byte| *byte != 0) {
         return Err(format!("will not overwrite {LOCK_FILE}, because Coterie did not write it"));
     }
-    // The lock must last until this process has ended, however the peer stops.
-    std::mem::forget(file.try_clone().map_err(unusable)?);
     Ok((file, String::from_utf8_lossy(&bytes).into_owned()))
 }
 
@@ -122,11 +120,22 @@ async fn proved_exits(path: &Path, text: &str, own: &str) -> Vec<(Duration, Exit
     record.exits
 }
 
+/// Returns the exit statement of the peer that has just ended on the directory at `path`, if no client of it can be working.
+pub async fn statement_of_ended_peer(path: &Path) -> Option<ExitStatement> {
+    let (file, text) = lock_directory(path).await.ok()?;
+    let (wait, statement) = proved_exits(path, &text, &name_lock(&file).ok()?).await.pop()?;
+    // A child that is being started may share the lock, so closing is not enough.
+    let _ = file.unlock();
+    wait.is_zero().then_some(statement)
+}
+
 impl StateDir {
     /// Creates and locks the directory at `path`, and reads what the predecessor has left.
     pub(super) async fn open(path: &Path) -> Result<Self, Failure> {
         let failure = |problem| Failure::usage(format!("--state-dir {}: {problem}", path.display()));
         let (file, text) = lock_directory(path).await.map_err(failure)?;
+        // The lock must last until this process has ended, however the peer stops.
+        std::mem::forget(file.try_clone()?);
         let (mut state, path) = (State::default(), path.to_owned());
         let file = match name_lock(&file) {
             Ok(name) => {

@@ -71,6 +71,13 @@ impl fmt::Display for Record {
     }
 }
 
+/// Panics if `text` is a record that changes when it is written again.
+pub(in crate::tokio_shell) fn check_round_trip(text: &str) {
+    if let Some(record) = Record::parse(text).filter(|_| !text.contains('\r')) {
+        assert_eq!(Record::parse(&record.to_string()), Some(record));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use coterie_common::wire::message::ClusterId;

@@ -325,6 +325,7 @@ impl Sessions {
             RateLimit::Listings | RateLimit::Views => rates.views.try_acquire(now, VIEWS_PER_SECOND.get()),
             RateLimit::Fetches => rates.fetches.try_acquire(now, VIEWS_PER_SECOND.get()),
             RateLimit::Registrations => rates.registrations.try_acquire(now, REGISTRATIONS_PER_SECOND.get()),
+            RateLimit::Exits => rates.exits.try_acquire(now, REQUESTS_PER_SECOND.get()),
             RateLimit::Hints => rates.hints.try_acquire(now, HINTS_PER_SECOND.get()),
             RateLimit::Notices | RateLimit::Released => true,
         }

@@ -81,6 +81,8 @@ pub(super) struct Session {
 pub(super) struct Rates {
     /// Registrations.
     pub(super) registrations: RateLimiter,
+    /// Reports of exits.
+    pub(super) exits: RateLimiter,
     /// Hints.
     pub(super) hints: RateLimiter,
     /// Reports, leave requests and linearizable reads.

@@ -1,0 +1,161 @@
+//! `peer --state-dir`.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use coterie_common::base::clock::time_including_suspend;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::{add_peer, assert_lease_holds, assert_no_proof, explain, form, set_options};
+use crate::common::candidate::Candidate;
+use crate::common::http::{get, http_address, http_request};
+use crate::common::{ClusterLogs, TestCluster, run, wait_until};
+
+fn option(directory: &Path) -> String {
+    format!("--state-dir={}", directory.display())
+}
+
+/// Waits until the peer has stored the statement of its last admission, and then kills it.
+fn crash(cluster: &mut TestCluster, peer: usize, directory: &Path) {
+    let log = cluster.whole_log(peer);
+    let joined = log.iter().rfind(|it| it.event == "JOINED").unwrap();
+    let member = format!(" {} {} ", cluster.address(peer), joined.get("incarnation"));
+    wait_until("the statement", || {
+        fs::read_to_string(directory.join("peer.lock")).unwrap().contains(&member)
+    });
+    cluster.kill(peer);
+}
+
+fn restart(cluster: &mut TestCluster, peer: usize, event: &str) {
+    let mark = cluster.mark();
+    cluster.start(peer);
+    cluster.wait_for(event, mark, &[peer], |_, it| it.event == event);
+}
+
+#[test]
+fn restarted_peer_replaces_its_predecessor_in_a_crash_loop() {
+    let (mut cluster, files) = (form(true), tempfile::tempdir().unwrap());
+    let directory = files.path().join("new/state");
+    let peer = add_peer(&mut cluster, &[&option(&directory)]);
+    for _ in 0..3 {
+        crash(&mut cluster, peer, &directory);
+        restart(&mut cluster, peer, "ACTIVE");
+    }
+    let proof = format!("was proved by its successor {}", cluster.address(peer));
+    wait_until("the history", || explain(&cluster, &["--since", "1h"]).matches(&proof).count() == 3);
+}
+
+#[test]
+fn successor_at_another_address_ends_the_lease_and_has_the_registrations() {
+    let (mut cluster, files) = (form(false), tempfile::tempdir().unwrap());
+    let options = [&option(files.path()), "--http=0"];
+    let first = add_peer(&mut cluster, &options);
+    let body = r#"{"service":"web","port":80}"#;
+    let (status, _, text) =
+        http_request(http_address(&cluster, first), "PUT /v1/registrations/a HTTP/1.1", body);
+    assert!(status < 300, "{text}");
+    crash(&mut cluster, first, files.path());
+    let second = add_peer(&mut cluster, &options);
+    cluster.wait_for_death(0, cluster.address(first), &cluster.seeds());
+    assert_eq!(get(http_address(&cluster, second), "/v1/registrations/a").0, 200);
+}
+
+#[test]
+fn copied_directory_and_recreated_lock_prove_nothing() {
+    let (mut cluster, files) = (form(false), tempfile::tempdir().unwrap());
+    let [original, copy] = ["original", "copy"].map(|name| files.path().join(name));
+    let first = add_peer(&mut cluster, &[&option(&original)]);
+    let record = || fs::read_to_string(original.join("peer.lock")).unwrap();
+    wait_until("the statement", || record().contains("\nexit "));
+    cluster.pause(first);
+
+    let seed = cluster.address(0).to_string();
+    let refused = run(&["peer", "127.0.0.1:1", "--seeds", &seed, &option(&original)]);
+    let error = String::from_utf8(refused.stderr).unwrap();
+    assert!(
+        refused.status.code() == Some(2) && error.contains("another peer uses this directory"),
+        "{error}"
+    );
+
+    let record = record();
+    fs::create_dir(&copy).unwrap();
+    fs::remove_file(original.join("peer.lock")).unwrap();
+    let registrations = format!("--registrations-file={}", files.path().join("other.json").display());
+    for (directory, more) in [(&copy, "--tag=a=b"), (&original, &registrations)] {
+        fs::write(directory.join("peer.lock"), &record).unwrap();
+        add_peer(&mut cluster, &[&option(directory), more]);
+    }
+    let first = cluster.address(first);
+    assert_lease_holds(&mut cluster, first);
+}
+
+#[test]
+fn foreign_lock_file_is_not_overwritten() {
+    let files = tempfile::tempdir().unwrap();
+    fs::write(files.path().join("peer.lock"), "notes").unwrap();
+    let output = run(&["peer", "127.0.0.1:1", "--seeds", "127.0.0.1:2", &option(files.path())]);
+    assert!(String::from_utf8(output.stderr).unwrap().contains("will not overwrite peer.lock"));
+    assert_eq!(fs::read_to_string(files.path().join("peer.lock")).unwrap(), "notes");
+}
+
+#[test]
+fn successors_wait_for_a_working_client_and_not_for_an_idle_one() {
+    let (mut cluster, files) = (form(false), tempfile::tempdir().unwrap());
+    let peer = add_peer(&mut cluster, &[&option(files.path()), "--http=0"]);
+    let campaign = |cluster: &TestCluster, ttl: &str| {
+        Candidate::start(http_address(cluster, peer), &format!("/v1/elections/jobs/candidates?ttl={ttl}"))
+    };
+    let leader = campaign(&cluster, "4s");
+    leader.expect("leading");
+    let _waiting = campaign(&cluster, "60s");
+    let killed_at = time_including_suspend();
+    crash(&mut cluster, peer, files.path());
+    // The first successor crashes too, so the second must learn the time from the directory.
+    restart(&mut cluster, peer, "LISTENING");
+    cluster.kill(peer);
+    restart(&mut cluster, peer, "ACTIVE");
+    assert!(time_including_suspend() >= killed_at + Duration::from_secs(4));
+
+    let leader = campaign(&cluster, "60s");
+    leader.expect("leading");
+    let wait = || fs::read_to_string(files.path().join("peer.lock")).unwrap();
+    assert!(wait().contains("\nexit 60000 "), "{}", wait());
+    assert_eq!(leader.withdraw(), 204);
+    wait_until("the end of the work", || wait().contains("\nexit 0 "));
+    crash(&mut cluster, peer, files.path());
+    restart(&mut cluster, peer, "ACTIVE");
+}
+
+#[test]
+fn successor_waits_for_the_lease_while_the_wrapped_command_runs() {
+    let (mut cluster, files) = (form(false), tempfile::tempdir().unwrap());
+    let (directory, started) = (files.path().join("state"), files.path().join("pid"));
+    let peer = add_peer(&mut cluster, &[&option(&directory), "--", "sleep", "100"]);
+    crash(&mut cluster, peer, &directory);
+
+    let escapes = format!("setsid sh -c 'echo $$ > {}; exec sleep 100' & exec sleep 100", started.display());
+    set_options(&mut cluster, &[&option(&directory), "--", "sh", "-c", &escapes]);
+    restart(&mut cluster, peer, "ACTIVE");
+    let mut survivor = None;
+    wait_until("the survivor", || {
+        survivor = fs::read_to_string(&started).ok().and_then(|it| Pid::from_raw(it.trim().parse().ok()?));
+        survivor.is_some()
+    });
+    wait_until("the first replacement", || explain(&cluster, &["--since", "1h"]).contains("was proved"));
+    let seeds = cluster.seeds();
+    cluster.wait("every seed to apply it", 0, |events| {
+        let joins = |seed| events.iter().filter(|(at, it)| *at == seed && it.event == "REGISTERED").count();
+        seeds.iter().all(|seed| joins(*seed) == 2)
+    });
+    cluster.seen.clear();
+    crash(&mut cluster, peer, &directory);
+    set_options(&mut cluster, &[&option(&directory)]);
+    cluster.start(peer);
+    cluster.wait("a withheld join", 0, |events| {
+        events.iter().any(|(_, it)| it.event == "REGISTER_VOTE" && it.get("reason").starts_with("promised"))
+    });
+    kill_process(survivor.unwrap(), Signal::KILL).unwrap();
+    assert_no_proof(&mut cluster);
+    wait_until("the warning", || cluster.stderr().contains("the previous peer's command may still run"));
+}
