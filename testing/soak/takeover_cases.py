@@ -126,7 +126,11 @@ class Cluster:
 
     def add_program(self, stack: ExitStack, host: str, *command: object) -> Process:
         """Starts a member whose witness is the peer of `host`."""
-        variables = {"COTERIE_TOKEN_FILE": "join.token", "PEER_SOCKET": str(self.socket(host))}
+        variables = {
+            "COTERIE_CONFIG": "config.csv",
+            "COTERIE_TOKEN_FILE": "join.token",
+            "PEER_SOCKET": str(self.socket(host)),
+        }
         return self.add_member(stack, "member", *command, PYTHONPATH=PYTHON_PATH, **variables)
 
 
@@ -155,8 +159,7 @@ def stopped(cluster: Cluster, stack: ExitStack) -> Trial:
 
 
 def lead(cluster: Cluster, stack: ExitStack) -> Trial:
-    # A zombie delays the proof, and some first processes reap only every few seconds. This process reaps the orphaned
-    # command at once, as systemd does.
+    # This process reaps the orphaned command at once, as systemd does.
     if ctypes.CDLL(None, use_errno=True).prctl(PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1)):
         raise OSError(ctypes.get_errno(), "cannot become a subreaper")
     store = new_store(stack)

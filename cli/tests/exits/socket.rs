@@ -70,7 +70,7 @@ fn declaration_over_tcp_is_refused() {
     let head = format!("POST /v1/elections/a/candidates?ends_with_pid={} HTTP/1.1", std::process::id());
     let (status, _, text) =
         crate::common::http::http_request(cluster.server_address(peer, "http"), &head, "");
-    assert!(status == 400 && text.contains("needs a direct connection"), "{text}");
+    assert!(status == 403 && text.contains("needs a direct connection"), "{text}");
 }
 
 #[tokio::test]

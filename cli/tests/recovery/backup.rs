@@ -84,7 +84,7 @@ fn peers_rejoin_a_restored_cluster() {
     let before = json(http, "/v1/view");
     let former = before["cluster_id"].as_str().unwrap();
     let verified = succeed(&["backup", "verify", text(&file)]);
-    for part in [&format!("cluster {former}, version 7, insecure"), "2 members", "confirmed by a quorum"] {
+    for part in [&format!("cluster {former}, version 8, insecure"), "2 members", "confirmed by a quorum"] {
         assert!(former.len() == 32 && verified.contains(part), "{verified}");
     }
 

@@ -140,28 +140,28 @@ fn upgrade_needs_every_seed_and_is_permanent() {
     let lines = [
         "\nversions: cluster version 1\n",
         &format!("\n  {first} versions=1 release=unstated\n"),
-        &format!("\n  {second} versions=1-7 release={RELEASE}\n"),
+        &format!("\n  {second} versions=1-8 release={RELEASE}\n"),
         &format!("\n  {third} versions=unknown release=unknown ("),
     ];
     expect(directory, &["status"], 0, &lines);
 
     restart(&mut cluster, 2, &[]);
     restart(&mut cluster, 0, &[]);
-    expect(directory, &["upgrade", "--to", "8"], 1, &[&format!("{first} supports only 1-7")]);
+    expect(directory, &["upgrade", "--to", "9"], 1, &[&format!("{first} supports only 1-8")]);
     expect(directory, &["upgrade", "--to", "0"], 2, &["--to"]);
-    expect(directory, &["upgrade", "--dry-run"], 0, &["every seed supports version 7", "be put back"]);
+    expect(directory, &["upgrade", "--dry-run"], 0, &["every seed supports version 8", "be put back"]);
     expect(directory, &["status"], 0, &["cluster version 1"]);
     expect(directory, &["upgrade", "--large-views"], 1, &["large views need cluster version 5"]);
     expect(directory, &["upgrade", "--large-views", "--to", "5"], 2, &["--to"]);
-    expect(directory, &["upgrade"], 0, &["from version 1 to version 7", "can no longer be put back"]);
+    expect(directory, &["upgrade"], 0, &["from version 1 to version 8", "can no longer be put back"]);
     cluster.wait_for_all("UPGRADED", &cluster.seeds());
-    expect(directory, &["upgrade"], 0, &["already at version 7"]);
-    expect(directory, &["upgrade", "--to", "1"], 1, &["cannot lower the cluster version from 7 to 1"]);
+    expect(directory, &["upgrade"], 0, &["already at version 8"]);
+    expect(directory, &["upgrade", "--to", "1"], 1, &["cannot lower the cluster version from 8 to 1"]);
 
     restart(&mut cluster, 1, &FIRST_VERSION);
     wait_until("the older seed to exit", || !cluster.cluster.is_alive(1));
-    assert!(cluster.stderr().contains("is at version 7, but this seed supports 1"), "{}", cluster.stderr());
-    expect(directory, &["upgrade"], 0, &["already at version 7"]);
+    assert!(cluster.stderr().contains("is at version 8, but this seed supports 1"), "{}", cluster.stderr());
+    expect(directory, &["upgrade"], 0, &["already at version 8"]);
 
     cluster.kill(0);
     cluster.kill(2);
@@ -169,9 +169,9 @@ fn upgrade_needs_every_seed_and_is_permanent() {
     cluster.seeds().into_iter().for_each(|seed| restart(&mut cluster, seed, &[]));
     cluster.wait_for("the seeds to listen", mark, &cluster.seeds(), |_, e| e.event == "LISTENING");
     for seed in cluster.seeds() {
-        wait_for_metric(http_address(&cluster, seed), "coterie_cluster_version 7");
+        wait_for_metric(http_address(&cluster, seed), "coterie_cluster_version 8");
     }
-    expect(directory, &["members", "--versions"], 0, &[&format!("versions=1-7 release={RELEASE} zone=a")]);
+    expect(directory, &["members", "--versions"], 0, &[&format!("versions=1-8 release={RELEASE} zone=a")]);
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn upgrade_of_secure_cluster_needs_the_seeds_key() {
     // A seed's host has only that seed's key. The command passes over the seeds that reject it.
     let key = format!("seed_{}_{}.key", cluster.ip, cluster.address(2).port());
     std::fs::copy(cluster.path().join(&key), client.join(&key)).unwrap();
-    expect(client, &["upgrade"], 0, &["from version 1 to version 7"]);
+    expect(client, &["upgrade"], 0, &["from version 1 to version 8"]);
     cluster.wait_for_all("UPGRADED", &cluster.seeds());
 
     std::fs::remove_file(client.join(&key)).unwrap();
@@ -251,7 +251,7 @@ fn upgrade_lists_older_members_and_every_output_tells_members_apart() {
     cluster.start_all();
     let directory = &cluster.path().to_owned();
     restart(&mut cluster, 0, &[]);
-    expect(directory, &["members", "--linearizable", "--versions"], 0, &["versions=1-7"]);
+    expect(directory, &["members", "--linearizable", "--versions"], 0, &["versions=1-8"]);
     let json_peer = JsonPeer::joined(&cluster);
     let mut older = OlderMember::register(&cluster, 0);
     let [native, json_member, unstated] =
@@ -265,11 +265,11 @@ fn upgrade_lists_older_members_and_every_output_tells_members_apart() {
                 older.poll();
             }
         });
-        let current = format!(" versions=1-7 release={RELEASE} zone=a\n");
+        let current = format!(" versions=1-8 release={RELEASE} zone=a\n");
         let builds = [&current, " versions=json release=json\n", " versions=1 release=unstated\n"];
         expect(directory, &["members", "--versions"], 0, &builds);
         let listed = format!("(they keep working): 1\n  {unstated} versions=1 release=unstated\n");
-        let printed = expect(directory, &["upgrade"], 0, &["to version 7", &listed]);
+        let printed = expect(directory, &["upgrade"], 0, &["to version 8", &listed]);
         assert!(!printed.contains(&native) && !printed.contains(&json_member), "{printed}");
         let listed = format!("(they cannot receive large views): 1\n  {unstated} versions=1");
         expect(directory, &["upgrade", "--large-views", "--dry-run"], 1, &[&listed]);
@@ -281,13 +281,13 @@ fn upgrade_lists_older_members_and_every_output_tells_members_apart() {
         }
         let rows = [
             "address,incarnation,degree,tags,build,release,min_version,max_version\n",
-            &format!(",\"zone=a\",stated,{RELEASE},1,7\n"),
+            &format!(",\"zone=a\",stated,{RELEASE},1,8\n"),
             ",\"\",unstated,,1,1\n",
             ",\"\",json,,,\n",
         ];
         expect(directory, &["members", "--versions", "--format", "csv"], 0, &rows);
 
-        let stated = json!({"kind": "stated", "release": RELEASE, "min_version": 1, "max_version": 7});
+        let stated = json!({"kind": "stated", "release": RELEASE, "min_version": 1, "max_version": 8});
         let expected = [
             (&native, stated.clone()),
             (&unstated, json!({"kind": "unstated", "release": null, "min_version": 1, "max_version": 1})),
@@ -328,7 +328,7 @@ fn status_does_not_wait_for_a_hung_seed() {
     cluster.start_all();
     cluster.pause(2);
     let hung = format!("{} versions=unknown release=unknown (no answer within 1s)", cluster.address(2));
-    expect(cluster.path(), &["status"], 0, &["cluster version 7", &hung]);
+    expect(cluster.path(), &["status"], 0, &["cluster version 8", &hung]);
     cluster.resume(2);
 }
 

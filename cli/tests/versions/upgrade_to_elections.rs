@@ -84,7 +84,7 @@ fn upgraded_cluster_keeps_its_leader_across_restart_from_snapshot() {
     cluster.start(0);
     let upgraded = wait_for_success(&["upgrade", "--seed", &seed.to_string()]);
     let upgraded = String::from_utf8(upgraded.stdout).unwrap();
-    assert!(upgraded.contains("from version 2 to version 7"), "{upgraded}");
+    assert!(upgraded.contains("from version 2 to version 8"), "{upgraded}");
 
     let leader = cluster.add_peer();
     cluster.wait_for_all("LEADING", &[leader]);

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::sync::{Arc, Once};
 
 use axum::extract::FromRequestParts;
-use axum::http::HeaderMap;
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
 use coterie_common::net::platform::Process;
 
 use crate::http::problem::Problem;
@@ -56,9 +56,9 @@ impl Client {
         static WARNED: Once = Once::new();
         let Some(pid) = pid else { return Ok(None) };
         let refuse = |cause: &str| {
-            Err(Problem::bad_request(format!(
-                "ends_with_pid={pid} needs a direct connection to this peer's --socket, but {cause}"
-            )))
+            let detail =
+                format!("ends_with_pid={pid} needs a direct connection to this peer's --socket, but {cause}");
+            Err(Problem(StatusCode::FORBIDDEN, detail))
         };
         match self {
             Client::Indirect => refuse("this request has come over TCP or through a proxy"),
