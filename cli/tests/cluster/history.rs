@@ -185,7 +185,7 @@ fn history_and_reasons_start_with_the_upgrade() {
         &[&format!("{},{}", cluster.ip, cluster.address(0).port())],
     );
     wait_for_line(&cluster, "upgrade", &["version 8"]);
-    wait_for_line(&cluster, "explain --cluster", &["the cluster version rose to 7"]);
+    wait_for_line(&cluster, "explain --cluster", &["the cluster version rose to 8"]);
     wait_for_line(&cluster, "services", &["web", "reason=\"http check: status 500\""]);
     wait_for_line(&cluster, "services", &["api", "reason=\"api:1: no result yet\""]);
 }

@@ -307,11 +307,11 @@ fn upgrade_lists_older_members_and_every_output_tells_members_apart() {
                 assert_eq!(&member["build"], build, "{output}");
             }
         }
-        assert_eq!((&served["cluster_version"], &served["seeds"][0]["build"]), (&json!(7), &stated));
+        assert_eq!((&served["cluster_version"], &served["seeds"][0]["build"]), (&json!(8), &stated));
         let status = json(seed, "/v1/seeds")["seeds"][0]["status"].take();
-        assert_eq!((&status["cluster_version"], &status["build"]), (&json!(7), &stated));
-        wait_for_metric(seed, &build_info(7));
-        wait_for_metric(http_address(&cluster, 1), &build_info(7));
+        assert_eq!((&status["cluster_version"], &status["build"]), (&json!(8), &stated));
+        wait_for_metric(seed, &build_info(8));
+        wait_for_metric(http_address(&cluster, 1), &build_info(8));
 
         wait_until("only the members without digests to be unverified", || {
             let agreement = json(seed, "/v1/agreement");
