@@ -33,8 +33,7 @@ pub struct DrainArgs {
     /// Drain every member at this IP address or host name instead, with its leaderships, and keep that over a reboot
     ///
     /// Only a `peer` with --registrations-file or --state-dir keeps the drain. The command names the other members on
-    /// stderr. If a
-    /// member refuses, the command drains the rest and exits with status 1.
+    /// stderr. If a member refuses, the command drains the rest and exits with status 1.
     #[arg(long, value_name = "HOST", value_parser = parse_host, conflicts_with = "member", help_heading = "Change")]
     host: Option<String>,
     /// The reason that `coterie members`, the history and the web page show; at most 80 bytes

@@ -309,11 +309,18 @@ fn up_shows_shards_move_after_a_kill() {
 fn up_proves_a_kill_but_not_a_pause() {
     let directory = tempfile::tempdir().unwrap();
     let run_dir = directory.path().join("run");
-    let options =
-        ["--seeds", "1", "--peers", "3", "--lease", "60s", "--election", "jobs", "--kill-after", "1ms"];
-    let (up, lines) = spawn(&run_dir, &options);
+    let (up, lines) =
+        spawn(&run_dir, &["--seeds", "1", "--peers", "3", "--lease", "60s", "--election", "jobs"]);
     let mut summaries = lines.filter_map(|line| Some(line.strip_prefix("election jobs: ")?.to_owned()));
-    assert!(summaries.nth(1).unwrap().contains(" ms after the kill of "));
+    summaries.next().unwrap();
+    wait_until("the statement of each peer", || {
+        let entries = std::fs::read_dir(run_dir.join("data")).unwrap();
+        let records =
+            entries.filter_map(|it| std::fs::read_to_string(it.unwrap().path().join("peer.lock")).ok());
+        records.filter(|it| it.contains("\nexit ")).count() == 3
+    });
+    assert!(send_control(&run_dir, "kill leader").starts_with("done\n"));
+    assert!(summaries.next().unwrap().contains(" ms after the kill of "));
     let mut files =
         std::fs::read_dir(&run_dir).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
     let name = files.find(|it| it.starts_with("outputfile_seed_") && !it.contains("stderr")).unwrap();

@@ -12,9 +12,13 @@ use crate::common::{ClusterLogs, TestCluster, program, run, unique_ip};
 
 /// Starts three seeds whose lease outlasts every wait of a test, so that only a proof can remove a member.
 pub(crate) fn form(secure: bool) -> TestCluster {
+    form_with_lease(secure, "60s")
+}
+
+pub(crate) fn form_with_lease(secure: bool, lease: &str) -> TestCluster {
     let layout = Layout {
         ip: unique_ip(),
-        seed_args: vec!["--lease=60s".to_owned()],
+        seed_args: vec![format!("--lease={lease}")],
         program: program(),
         secure,
         ..Layout::for_current_exe(3, 0).unwrap()

@@ -5,6 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use coterie_common::base::clock::time_including_suspend;
+use coterie_common::identity::seed_list::SeedList;
+use coterie_common::net::exit_report::report_exit;
+use coterie_common::wire::message::{ExitReport, ExitStatement, Witness};
+use coterie_local_cluster::directory::seed_list_path;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{add_peer, assert_lease_holds, assert_no_proof, explain, form, set_options};
@@ -16,14 +20,23 @@ fn option(directory: &Path) -> String {
     format!("--state-dir={}", directory.display())
 }
 
-/// Waits until the peer has stored the statement of its last admission, and then kills it.
-fn crash(cluster: &mut TestCluster, peer: usize, directory: &Path) {
+/// Waits until the peer has stored the statement of its last admission, and returns it.
+fn wait_for_statement(cluster: &TestCluster, peer: usize, directory: &Path) -> ExitStatement {
     let log = cluster.whole_log(peer);
     let joined = log.iter().rfind(|it| it.event == "JOINED").unwrap();
     let member = format!(" {} {} ", cluster.address(peer), joined.get("incarnation"));
+    let mut statement = None;
     wait_until("the statement", || {
-        fs::read_to_string(directory.join("peer.lock")).unwrap().contains(&member)
+        let record = fs::read_to_string(directory.join("peer.lock")).unwrap();
+        let line = record.lines().find(|line| line.contains(&member));
+        statement = line.and_then(|line| line.splitn(3, ' ').nth(2)?.parse().ok());
+        statement.is_some()
     });
+    statement.unwrap()
+}
+
+fn crash(cluster: &mut TestCluster, peer: usize, directory: &Path) {
+    wait_for_statement(cluster, peer, directory);
     cluster.kill(peer);
 }
 
@@ -88,6 +101,29 @@ fn copied_directory_and_recreated_lock_prove_nothing() {
     }
     let first = cluster.address(first);
     assert_lease_holds(&mut cluster, first);
+}
+
+#[tokio::test]
+async fn only_the_signed_statement_of_the_current_run_ends_a_lease() {
+    let (mut cluster, files) = (form(true), tempfile::tempdir().unwrap());
+    let peer = add_peer(&mut cluster, &[&option(files.path())]);
+    let earlier = wait_for_statement(&cluster, peer, files.path());
+    cluster.stop(peer);
+    restart(&mut cluster, peer, "ACTIVE");
+    let current = wait_for_statement(&cluster, peer, files.path());
+    cluster.pause(peer);
+
+    let path = seed_list_path(cluster.path());
+    let seeds = SeedList::parse(&path, &fs::read_to_string(&path).unwrap()).unwrap().seeds;
+    let report =
+        |statement| report_exit(&seeds, async { Some(ExitReport::new(statement, Witness::Supervisor)) });
+    report(ExitStatement { proof: earlier.proof, ..current.clone() }).await;
+    report(ExitStatement { proof: None, ..current.clone() }).await;
+    report(earlier).await;
+    let address = cluster.address(peer);
+    assert_lease_holds(&mut cluster, address);
+    report(current).await;
+    cluster.wait_for_death(0, address, &cluster.seeds());
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use coterie_local_cluster::LogEvent;
 use coterie_local_cluster::directory::seed_list_path;
-use coterie_test_support::{ClusterLogs, TestCluster, run, wait_until};
+use coterie_test_support::{ClusterLogs, TestCluster, wait_for_success, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -54,7 +54,8 @@ impl Host {
 
     fn output(&self, args: &[&str]) -> String {
         let config = seed_list_path(self.cluster.path());
-        String::from_utf8(run(&[args, &["--config", config.to_str().unwrap()]].concat()).stdout).unwrap()
+        let output = wait_for_success(&[args, &["--config", config.to_str().unwrap()]].concat());
+        String::from_utf8(output.stdout).unwrap()
     }
 
     fn leads(&self, election: &str) -> bool {

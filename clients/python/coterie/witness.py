@@ -85,6 +85,8 @@ class Witness:
         return self._process.is_current and asyncio.current_task() is self._task
 
     async def _keep_linked(self, address: str, line: bytes) -> None:
+        # An eager task starts before `poll` has stored it.
+        await asyncio.sleep(0)
         pause = RETRY_PAUSE[0]
         while self._is_current():
             try:

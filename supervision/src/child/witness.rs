@@ -7,6 +7,7 @@
 //!   pidfd is readable, because a process also appears as one when only its first thread has ended.
 //! - No process holds the pipe that the command has inherited. That covers descendants that start a session of their own.
 
+use std::collections::HashSet;
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -29,6 +30,9 @@ const POLL_PAUSE: (Duration, Duration) = (Duration::from_millis(1), Duration::fr
 
 /// The least time that the processes have to end, if the lease is about to end or no command runs.
 const PROOF_TIME_MIN: Duration = Duration::from_secs(1);
+
+/// How often one scan lists the processes before it gives up, on a host that starts them constantly.
+const LISTINGS_MAX: usize = 16;
 
 /// A wrapper's exit statement, and the seeds to send it to.
 #[derive(Debug, PartialEq, Eq)]
@@ -100,31 +104,77 @@ pub fn is_gone(group: u32) -> bool {
 fn remains_of(group: Pid) -> Remains {
     let can_list = match test_kill_process_group(group) {
         Err(Errno::SRCH) => true,
-        Ok(()) => lists_every_process(),
+        Ok(()) => fs::read_to_string("/proc/self/mounts").is_ok_and(|mounts| !mounts.contains("hidepid=")),
         Err(_) => false,
     };
-    let Some(entries) = can_list.then(|| fs::read_dir("/proc").ok()).flatten() else {
-        return Remains::Unknown;
-    };
-    for entry in entries {
-        let Ok(entry) = entry else { return Remains::Unknown };
-        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-        match session_of(pid) {
-            Ok(session) if session == group.as_raw_nonzero().get() => {}
-            Err(error) if Errno::from_io_error(&error) != Some(Errno::SRCH) => return Remains::Unknown,
-            Ok(_) | Err(_) => continue,
-        }
-        match Process::with_id(pid) {
-            Ok(process) if process.has_ended() => {}
-            Ok(process) => return Remains::Running(process),
-            Err(_) => return Remains::Unknown,
-        }
-    }
-    Remains::Nothing
+    // A `/proc` of another PID namespace has other IDs.
+    let is_own =
+        fs::read_link("/proc/self").is_ok_and(|own| own == Path::new(&std::process::id().to_string()));
+    if can_list && is_own { scan_session(group, list_processes) } else { Remains::Unknown }
 }
 
-/// Returns whether `/proc` belongs to this PID namespace, and hides no process of another user.
-fn lists_every_process() -> bool {
-    fs::read_link("/proc/self").is_ok_and(|own| own == Path::new(&std::process::id().to_string()))
-        && fs::read_to_string("/proc/self/mounts").is_ok_and(|mounts| !mounts.contains("hidepid="))
+fn list_processes() -> Option<Vec<u32>> {
+    let names = fs::read_dir("/proc").ok()?.map(|entry| Some(entry.ok()?.file_name()));
+    let names: Vec<_> = names.collect::<Option<_>>()?;
+    Some(names.iter().filter_map(|name| name.to_str()?.parse().ok()).collect())
+}
+
+/// A process can fork and exit between a listing and its check, so the scan ends only when a listing has no new ID.
+fn scan_session(session: Pid, mut list: impl FnMut() -> Option<Vec<u32>>) -> Remains {
+    let mut checked = HashSet::new();
+    for _ in 0..LISTINGS_MAX {
+        let Some(mut new) = list() else { break };
+        new.retain(|pid| checked.insert(*pid));
+        if new.is_empty() {
+            return Remains::Nothing;
+        }
+        for pid in new {
+            match session_of(pid) {
+                Ok(id) if id == session.as_raw_nonzero().get() => {}
+                Err(error) if Errno::from_io_error(&error) != Some(Errno::SRCH) => return Remains::Unknown,
+                Ok(_) | Err(_) => continue,
+            }
+            match Process::with_id(pid) {
+                Ok(process) if process.has_ended() => {}
+                Ok(process) => return Remains::Running(process),
+                Err(_) => return Remains::Unknown,
+            }
+        }
+    }
+    Remains::Unknown
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    /// Scans the session that `setsid` has started for a running process. `list` gets that process's ID.
+    fn scan(mut list: impl FnMut(u32) -> Vec<u32>) -> Remains {
+        let mut child = Command::new("setsid").args(["sleep", "100"]).spawn().unwrap();
+        let session = Pid::from_child(&child);
+        coterie_test_support::wait_until("the session", || {
+            session_of(child.id()).unwrap() == session.as_raw_nonzero().get()
+        });
+        let remains = scan_session(session, || Some(list(child.id())));
+        child.kill().unwrap();
+        child.wait().unwrap();
+        remains
+    }
+
+    #[test]
+    fn process_that_the_first_listing_misses_is_found() {
+        let (own, mut is_first) = (std::process::id(), true);
+        let late = scan(|child| if std::mem::take(&mut is_first) { vec![own] } else { vec![own, child] });
+        assert!(matches!(late, Remains::Running(_)));
+        assert!(matches!(scan(|_| vec![own]), Remains::Nothing));
+    }
+
+    #[test]
+    fn listings_that_keep_changing_prove_nothing() {
+        // Linux has no process with such an ID.
+        let mut unused = (1 << 23)..;
+        assert!(matches!(scan(|_| unused.next().into_iter().collect()), Remains::Unknown));
+    }
 }

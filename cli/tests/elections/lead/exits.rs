@@ -5,7 +5,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::Wrapper;
 use crate::common::{ClusterLogs, TestCluster, wait_for_success, wait_until};
-use crate::exits::{assert_lease_holds, explain, form};
+use crate::exits::{assert_lease_holds, explain, form, form_with_lease};
 
 /// Closes every inherited descriptor in Bash, as Python's `subprocess` does.
 const CLOSE_ALL: &str = r#"for fd in {3..255}; do eval "exec $fd>&-"; done"#;
@@ -69,6 +69,20 @@ fn assert_successor_waits_for(setup: &str) {
 #[test]
 fn descendant_in_its_own_session_delays_the_successor() {
     assert_successor_waits_for("setsid sh -c 'echo $$ > survivor; exec sleep 100' &");
+}
+
+#[test]
+fn supervisor_reports_nothing_if_a_descendant_outlives_the_lease() {
+    let mut cluster = form_with_lease(false, "10s");
+    let first = serve(&cluster, "setsid sh -c 'echo $$ > survivor; exec sleep 100' &");
+    first.wait_for_run(0);
+    first.wait_for("survivor", "\n");
+    first.signal(Signal::KILL);
+    first.wait_for("stderr", "a process of the command still exists");
+    cluster.wait_for_death(0, address_of(&first), &cluster.seeds());
+    assert!(cluster.seen.iter().all(|(_, it)| it.event != "EXIT_PROVED"));
+    kill_process(Pid::from_raw(first.read("survivor").trim().parse().unwrap()).unwrap(), Signal::KILL)
+        .unwrap();
 }
 
 #[test]
