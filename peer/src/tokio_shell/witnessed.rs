@@ -14,7 +14,7 @@ pub async fn keep_witness(member: Handle, socket: PathBuf) {
         #[cfg(not(unix))]
         Ok(_) => drop((member, socket)),
         Err(error) => {
-            tracing::warn!("no witness can prove this member's exit, so a crash costs its lease: {error}")
+            tracing::warn!("no witness can prove this member's exit, so a crash costs its lease: {error}");
         }
     }
 }

@@ -7,7 +7,7 @@
 //!   pidfd is readable, because a process also appears as one when only its first thread has ended.
 //! - No process holds the pipe that the command has inherited. That covers descendants that start a session of their own.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -121,7 +121,7 @@ fn list_processes() -> Option<Vec<u32>> {
 
 /// A process can fork and exit between a listing and its check, so the scan ends only when a listing has no new ID.
 fn scan_session(session: Pid, mut list: impl FnMut() -> Option<Vec<u32>>) -> Remains {
-    let mut checked = HashSet::new();
+    let mut checked = BTreeSet::new();
     for _ in 0..LISTINGS_MAX {
         let Some(mut new) = list() else { break };
         new.retain(|pid| checked.insert(*pid));
@@ -144,7 +144,8 @@ fn scan_session(session: Pid, mut list: impl FnMut() -> Option<Vec<u32>>) -> Rem
     Remains::Unknown
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use std::process::Command;
 

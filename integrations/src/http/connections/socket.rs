@@ -49,7 +49,7 @@ pub(crate) fn bind(path: &Path) -> Result<BoundSocket, String> {
         }
         match new_socket().and_then(|it| it.connect(&address)) {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                fs::remove_file(path).map_err(failed)?
+                fs::remove_file(path).map_err(failed)?;
             }
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(failed(error)),
             Ok(()) | Err(_) => return Err("another process listens there".to_owned()),

@@ -137,6 +137,7 @@ pub(super) struct LogEntry {
 }
 
 #[derive(Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "nearly every payload is a normal entry")]
 enum Payload {
     Blank,
     Normal(Entry),
