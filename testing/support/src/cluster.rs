@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use coterie_common::{Address, Role};
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, Tail};
 
+use crate::http::lacks_first_view;
 use crate::{ClusterLogs, DEADLINE, command, program, wait_until};
 
 /// Node options for tests that load a node, or assert that no node is removed. With the default timeouts such a test
@@ -135,8 +136,8 @@ impl TestCluster {
         cluster
     }
 
-    /// Starts all nodes and waits until every seed has applied every peer's join. A lagging seed would otherwise answer
-    /// a query with too few members.
+    /// Starts all nodes and waits until every seed has applied every peer's join, and its servers have a view. A seed
+    /// would otherwise answer a query with too few members, or with 503.
     pub fn start_all(&mut self) {
         self.cluster.start_all().expect("the processes start");
         self.wait_for_all("JOINED", &self.peers());
@@ -150,6 +151,15 @@ impl TestCluster {
             };
             seeds.iter().all(|seed| known(seed) == peers)
         });
+        for seed in seeds {
+            let log = self.whole_log(seed);
+            let listening = log.iter().rev().find(|event| event.event == "LISTENING").unwrap();
+            for (server, path) in [("http", "/v1/members"), ("consul", "/v1/catalog/services")] {
+                if let Ok(address) = listening.get(server).parse() {
+                    wait_until("the seed's first view", || !lacks_first_view(address, path));
+                }
+            }
+        }
     }
 
     /// Returns the leader according to the latest `LEADER` event.
