@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from .catalog import Catalog, records_of
@@ -20,7 +20,7 @@ PERIOD = 10.0
 """Seconds that the members get to rejoin, counted while this member has a quorum."""
 
 QUIET_TIME = 3.0
-"""Seconds for which each join extends the period."""
+"""Seconds for which each return of an awaited member extends the period. Without a former view, every join does."""
 
 PERIOD_MAX = 60.0
 """The longest period in seconds, so that a busy cluster does not extend it for ever."""
@@ -49,6 +49,8 @@ class RejoinHold:
         self._needs_new_run_ids = False
         self._started_at = 0.0
         self._joined_at = -math.inf
+        self._fewest_missing = math.inf
+        """The fewest awaited members that a view has lacked."""
 
     def on_rejoining(self) -> None:
         """Handles a seed's notice that members are still rejoining. It concerns only a member without a view."""
@@ -62,7 +64,7 @@ class RejoinHold:
         if has_new_history and not self.is_holding:
             self._hold()
         if has_new_history:
-            self.cut_off, self._is_cut_off = CutOff(), False
+            self.cut_off, self._is_cut_off, self._fewest_missing = CutOff(), False, math.inf
         elif former_view.members:
             self._check_cut_off(changes, own)
         if has_new_history or not former_view.members:
@@ -70,14 +72,22 @@ class RejoinHold:
         # Seeds that were restored from older copies list members that have not noticed that yet.
         self._needs_new_run_ids |= is_reset
         self._live = view, roster, catalog
-        if self.is_holding and any(it.incarnation > former_roster.epoch for it in view.members.values()):
-            self._joined_at = time.monotonic()
-        if self._awaited is not None:
-            for change in changes:
-                if (awaited := self._awaited.get(change.member.address)) and self._has_departed(awaited, change):
-                    del self._awaited[change.member.address]
-        if not self.is_holding or self._is_complete():
+        if not self.is_holding:
             self._release()
+        elif self._awaited is not None:
+            self._follow_awaited(self._awaited, changes)
+        elif any(it.incarnation > former_roster.epoch for it in view.members.values()):
+            self._joined_at = time.monotonic()
+
+    def _follow_awaited(self, awaited: dict[str, _Awaited], changes: Sequence[Change]) -> None:
+        """Ends the hold if all members are back, and extends the period if another one is."""
+        for change in changes:
+            if (member := awaited.get(change.member.address)) and self._has_departed(member, change):
+                del awaited[change.member.address]
+        if (missing := self._count_missing(awaited.values())) == 0:
+            self._release()
+        elif missing < self._fewest_missing:
+            self._fewest_missing, self._joined_at = missing, time.monotonic()
 
     def _check_cut_off(self, changes: Sequence[Change], own: str) -> None:
         view = self._live[0]
@@ -96,7 +106,7 @@ class RejoinHold:
 
     def _hold(self) -> None:
         view, roster, catalog = self._live
-        self.is_holding = True
+        self.is_holding, self._fewest_missing = True, math.inf
         self._awaited = {
             address: _Awaited(
                 it, roster.others.get(address, (0, 0))[1], _record_kinds(catalog, it), _is_available(catalog, it)
@@ -104,15 +114,13 @@ class RejoinHold:
             for address, it in view.members.items()
         }
 
-    def _is_complete(self) -> bool:
-        if self._awaited is None:
-            return False
-        (view, _, catalog), awaited = self._live, self._awaited.values()
-        if all(map(self._has_returned, awaited)):
-            return True
+    def _count_missing(self, awaited: Collection[_Awaited]) -> int:
+        view, _, catalog = self._live
         # The first pushes of an outage may have depleted the held catalog, so a fuller one replaces it.
         available = (_is_available(catalog, it) for it in view.members.values())
-        return self._is_cut_off and sum(available) > sum(it.was_available for it in awaited)
+        if self._is_cut_off and sum(available) > sum(it.was_available for it in awaited):
+            return 0
+        return sum(not self._has_returned(it) for it in awaited)
 
     def _has_returned(self, awaited: _Awaited) -> bool:
         view, roster, catalog = self._live
@@ -135,7 +143,7 @@ class RejoinHold:
         """
         now = time.monotonic()
         if not is_current:
-            self._started_at = math.inf
+            self._started_at = self._fewest_missing = math.inf
         if not self.is_holding or not is_current:
             return math.inf
         self._started_at = min(self._started_at, now)

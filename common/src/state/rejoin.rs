@@ -29,8 +29,13 @@ impl RejoinPeriod {
             Event::Updated(_) | Event::Left(_) | Event::Died(..) => false,
         };
         if changes.iter().any(is_arrival) {
-            self.end = (now + REJOIN_QUIET_TIME).clamp(self.end, self.limit);
+            self.extend(now);
         }
+    }
+
+    /// Extends the period, because a member has just returned.
+    pub fn extend(&mut self, now: Instant) {
+        self.end = (now + REJOIN_QUIET_TIME).clamp(self.end, self.limit);
     }
 
     /// Returns when the period ends.

@@ -5,6 +5,9 @@
 //! member of the former view is back with its services, and otherwise with the period. A recovery that keeps all members
 //! needs no rule of its own, because its first view already has them.
 //!
+//! Only the return of an awaited member extends the period. Other joins would let one dead member freeze the catalog of
+//! a busy cluster for a minute.
+//!
 //! The same applies after the seeds have removed or marked this peer together with most others (`cut_off`).
 //!
 //! A peer that first joins during a seed's period has no former view, and so waits for a whole period.
@@ -32,6 +35,8 @@ struct Wait {
     is_cut_off: bool,
     /// The epoch of the view that was last compared with `former`.
     compared: Option<Epoch>,
+    /// The fewest members of `former` that a comparison has found missing in this period.
+    fewest_missing: Option<usize>,
     /// `None` while members cannot rejoin, as far as this peer knows.
     period: Option<RejoinPeriod>,
 }
@@ -85,13 +90,13 @@ impl Rejoin {
         }
     }
 
-    /// Extends the period while members arrive, and stops waiting for those that the seeds have seen depart.
+    /// Stops waiting for the members that the seeds have seen depart. A peer without a former view cannot tell which
+    /// members it awaits, so every join extends its period.
     pub(crate) fn handle_changes(&mut self, now: Instant, changes: &[Change]) {
         let Some(wait) = &mut self.0 else { return };
-        if let Some(period) = &mut wait.period {
-            period.handle_changes(now, changes);
-        }
-        let Some(former) = &mut wait.former else { return };
+        let Some(former) = &mut wait.former else {
+            return wait.period.iter_mut().for_each(|period| period.handle_changes(now, changes));
+        };
         for change in changes {
             let address = match change.event {
                 Event::Left(id) if wait.is_cut_off => Some(id.address),
@@ -123,12 +128,17 @@ impl Rejoin {
     ) {
         let Some(wait) = &mut self.0 else { return };
         if !is_served || wait.stale_epoch == Some(view.epoch) {
-            wait.period = None;
+            (wait.period, wait.fewest_missing) = (None, None);
             return;
         }
-        let period = *wait.period.get_or_insert_with(|| RejoinPeriod::start(now, timeouts));
         let is_new_view = wait.compared.replace(view.epoch) != Some(view.epoch);
-        if now >= period.end() || (is_new_view && wait.are_all_back(view, catalog)) {
+        let missing = is_new_view.then(|| wait.count_missing(view, catalog)).flatten();
+        let period = wait.period.get_or_insert_with(|| RejoinPeriod::start(now, timeouts));
+        if missing.is_some_and(|missing| wait.fewest_missing.is_none_or(|fewest| missing < fewest)) {
+            wait.fewest_missing = missing;
+            period.extend(now);
+        }
+        if now >= period.end() || missing == Some(0) {
             self.0 = None;
         }
     }
@@ -144,7 +154,9 @@ fn is_available(catalog: &Catalog, member: MemberId) -> bool {
 }
 
 impl Wait {
-    fn are_all_back(&self, view: &View, catalog: &Catalog) -> bool {
+    /// Returns the number of awaited members that are not back, or `None` if the peer has no former view.
+    fn count_missing(&self, view: &View, catalog: &Catalog) -> Option<usize> {
+        let former = self.former.as_ref()?;
         let is_back = |former: &FormerMember| {
             view.at(former.id.address).is_some_and(|member| {
                 let must_rejoin = self.is_reset && member.life == former.run_id && member.life != RunId::NONE;
@@ -157,13 +169,10 @@ impl Wait {
             })
         };
         // The first pushes of an outage may have depleted the withheld catalog, so a fuller one replaces it.
-        let is_fuller = |former: &BTreeMap<Address, FormerMember>| {
-            view.members().filter(|it| is_available(catalog, it.id)).count()
-                > former.values().filter(|it| it.was_available).count()
-        };
-        self.former
-            .as_ref()
-            .is_some_and(|former| former.values().all(is_back) || (self.is_cut_off && is_fuller(former)))
+        let is_fuller = self.is_cut_off
+            && view.members().filter(|it| is_available(catalog, it.id)).count()
+                > former.values().filter(|it| it.was_available).count();
+        Some(if is_fuller { 0 } else { former.values().filter(|it| !is_back(it)).count() })
     }
 }
 
