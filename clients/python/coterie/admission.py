@@ -38,4 +38,4 @@ def cancel_second_downloads(sessions: list[PushSession]) -> None:
     if len(waiting) > 1 and (first := max(waiting, key=PushSession.downloaded)).downloaded() >= CANCEL_BYTES:
         for session in waiting:
             if session is not first and not session.awaits_offer:
-                session.connection.close()
+                session.close()

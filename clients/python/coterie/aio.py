@@ -447,9 +447,10 @@ class Member(Features):
     async def _keep_session(self, seed: str) -> None:
         """Registers with a seed, and hears there who died; over and over."""
         while seed in self._extension.sync.seeds.known():
+            was_settled = False
             try:
                 if seed not in self._extension.sync.unneeded_seeds():
-                    await self._run_session(seed)
+                    was_settled = await self._run_session(seed)
             except asyncio.TimeoutError:
                 self._note_problem(seed, f"no connection within {CONNECT_TIME_MAX:g} s")
             except OSError as error:
@@ -463,7 +464,7 @@ class Member(Features):
                     log_failure(self.address, f"the session with seed {seed}")
                 self._note_problem(seed, problem)
             factor = min(2 ** max(0, self._failed_registrations.get(seed, 0) - 1), BACKOFF_MAX)
-            await asyncio.sleep(factor * self._extension.reconnect_delay(jitter(AGAIN / 2, AGAIN)))
+            await asyncio.sleep(factor * self._extension.reconnect_delay(jitter(AGAIN / 2, AGAIN), was_settled))
         self._failed_registrations.pop(seed, None)
         del self._session_tasks[seed]
         self._problems.pop(seed, None)
@@ -472,15 +473,17 @@ class Member(Features):
         if self._guard is not None:
             self._guard.forget_seed(seed)
 
-    async def _run_session(self, seed: str) -> None:
+    async def _run_session(self, seed: str) -> bool:
+        """Returns whether the session was in full use when it ended."""
         life = self._life
         connection = await self._connect(seed, is_seed=True)
         # The seeds may announce a seed of the list under another name.
         if seed not in self._seeds and any(s.connection.remote() == connection.remote() for s in self._sessions.values()):
             connection.close()
-            return await asyncio.sleep(STALE_AFTER)
+            return await asyncio.sleep(STALE_AFTER, False)
         if life != self._life:
-            return connection.close()
+            connection.close()
+            return False
         self._open.add(connection)
         # In a secure cluster the seed derives the life from the key.
         credentials: Json = {"life": life} if self._guard is None else {"token": self._token.for_session()}
@@ -494,7 +497,9 @@ class Member(Features):
             self._failed_registrations[seed] = self._failed_registrations.get(seed, 0) + 1 if session.is_registering() else 0
             # `leave` closes the connection itself, and waits for that.
             if not self._has_left:
-                self._close(connection)
+                session.close()
+                self._open.discard(connection)
+        return session.is_settled
 
     async def _read_session(self, session: Session) -> None:
         """Handles the seed's frames in order, until the connection ends."""
@@ -551,7 +556,7 @@ class Member(Features):
         self._update_shards(self._view, is_complete=False)
         for session in self._sessions.values():
             if session is not keep:
-                session.connection.close()
+                session.close()
 
     def _rejoin(self, reason: str) -> None:
         """Starts a new life."""
@@ -572,7 +577,7 @@ class Member(Features):
         self._note_problem(session.seed, reason)
         self._refusal = reason
         self._is_answered.set()
-        session.connection.close()
+        session.close()
 
     def _on_session(self, session: Session, message: Json) -> None:
         kind = message.get("type")
@@ -586,7 +591,7 @@ class Member(Features):
                     self._refusal = message["reason"]
                     self._is_answered.set()
                 # Asked again on another connection.
-                return session.connection.close()
+                return session.close()
             roster = Roster.parse(message, message["incarnation"])
             self._on_roster(session, roster, session.on_registered(roster.incarnation))
         elif kind == "PEER_LIST_RESPONSE" and session.incarnation is not None:
@@ -677,7 +682,7 @@ class Member(Features):
             # The answer may be in the backlog.
             if not session.backlog and (problem := session.overdue()):
                 self._note_problem(session.seed, problem)
-                session.connection.close()
+                session.close()
         self._keepalive.check(self.address)
         was_stale, self._is_stale = self._is_stale, self.view_age() > STALE_AFTER
         if self._is_stale and not was_stale:

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import logging
 import math
+import random
 import secrets
 import time
 from collections.abc import Callable, Sequence
@@ -26,7 +27,7 @@ from .own_instances import CHANGES as INSTANCE_CHANGES
 from .own_instances import KIND as INSTANCES
 from .own_instances import OwnInstances
 from .own_state import OwnServices, OwnTags
-from .push_session import DEFAULT_TIMEOUT, EXTENSION_VERSION, PINGS_PER_LEASE, VERSION, PushSession
+from .push_session import DEFAULT_TIMEOUT, EXTENSION_VERSION, VERSION, PushSession
 from .records import RecordKind
 from .rejoin import RejoinHold
 from .rollback import LEADERS, Part, Replicated
@@ -320,9 +321,13 @@ class Extension:
         session.announce(self.sync.joined_cluster(), self.options.fast_detection, self.wants_lease)
         return session
 
-    def reconnect_delay(self, usual: float) -> float:
-        """The usual delay could outlast a short lease."""
-        return min(usual, max(self.lease_time / PINGS_PER_LEASE, RECONNECT_DELAY_MIN)) if self.lease_time else usual
+    def reconnect_delay(self, usual: float, was_settled: bool) -> float:
+        """The usual delay could outlast a lease. After a pause, little is left of it when a working session ends."""
+        if not self.lease_time:
+            return usual
+        if was_settled:
+            return random.uniform(RECONNECT_DELAY_MIN / 2, RECONNECT_DELAY_MIN)
+        return min(usual, max(self.lease_time / lease.PINGS_PER_LEASE, RECONNECT_DELAY_MIN))
 
     def start_reading_services(self) -> None:
         """Asks the seeds to push each withdrawal of an instance at once. Any thread may call it."""
@@ -494,7 +499,7 @@ class Extension:
             # The grant of a removed seed names the former voters, and would cut the lease short.
             self.lease.discard(seed)
             if seed in self._host._sessions:
-                self._host._sessions[seed].connection.close()
+                self._host._sessions[seed].close()
         for session in self.sync.sessions():
             # In a large cluster, only a reader learns of joins soon enough to extend its rejoin period.
             session.state_reading(self._reads_services or self.hold.is_holding)

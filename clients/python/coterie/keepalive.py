@@ -60,4 +60,7 @@ class Keepalive:
                 connection.say("PING", wire.place("from_", own_address))
         for connection, deadline in self._deadlines.items():
             if deadline.poll_expired(SILENCE_TIMEOUT):
+                if connection in self._neighbours:
+                    # The neighbour would otherwise report a broken connection, which ends a pause tolerance.
+                    connection.say("COTERIE_CLOSE")
                 connection.close()

@@ -14,6 +14,24 @@ USED_SHARE = 0.95
 LEASE_RANGE = (0.2, 60.0)
 """The shortest and the longest lease that a seed can grant, in seconds."""
 
+PING_INTERVAL = 1.0
+"""Seconds between two pings, unless the seed or its leases need another interval."""
+
+PINGS_PER_LEASE = 4
+
+RETURN_TIME = 0.5
+"""Seconds in which a near member that resumes reconnects, is probed and gets its next grants."""
+
+
+def covered_pause(lease: float) -> float:
+    """Returns the longest pause through which a member stays active. The pause may begin just before a ping is due."""
+    return max(0.0, round(USED_SHARE * lease - min(PING_INTERVAL, lease / PINGS_PER_LEASE) - RETURN_TIME, 6))
+
+
+def lease_for(pause: float) -> int | None:
+    """Returns the shortest lease in whole seconds that covers `pause`, or None if no allowed lease does."""
+    return next((lease for lease in range(1, int(LEASE_RANGE[1]) + 1) if covered_pause(lease) >= pause), None)
+
 
 def now() -> float:
     """Returns seconds on a monotonic clock that also runs while the host is suspended."""
@@ -44,6 +62,8 @@ class Lease:
         self._grants: dict[str, _Grant] = {}
         self.until = 0.0
         """The end of the lease by `now`, or 0 if there is none."""
+        self._has_dropped = False
+        """Whether a grant was dropped since the last `update`, which may end the lease early."""
 
     def remaining(self) -> float:
         """Returns the seconds for which the member is certain to stay in the cluster."""
@@ -63,7 +83,7 @@ class Lease:
         self._grants[address] = grant
 
     def discard(self, address: str) -> None:
-        self._grants.pop(address, None)
+        self._has_dropped |= self._grants.pop(address, None) is not None
 
     def clear(self) -> None:
         self._grants.clear()
@@ -78,4 +98,6 @@ class Lease:
             granted = sorted((grant.until for grant in valid if grant.seed_id in voters), reverse=True)
             majority = len(voters) // 2 + 1
             ends.append(granted[majority - 1] if len(granted) >= majority else 0.0)
-        self.until = min(ends, default=0.0)
+        # A later grant does not withdraw the earlier ones. It may name an added seed that has granted nothing yet.
+        running = self.until if time_now < self.until and not self._has_dropped else 0.0
+        self.until, self._has_dropped = max(running, min(ends, default=0.0)), False

@@ -13,6 +13,7 @@ from . import lease, session, wire
 from .catalog import Catalog, CatalogUpdate
 from .history import Roster
 from .leaders import Leaders
+from .lease import PING_INTERVAL, PINGS_PER_LEASE
 from .progress import TRANSFER_BYTES_MIN, Deadline
 from .resume import Push, Resume
 from .rollback import Part, Replicated
@@ -38,11 +39,7 @@ RELEASE = "python-0.5.0"
 MESSAGE_BYTES_MAX = 64 << 20
 """The size of all parts of one message. It is twice what a seed queues for a connection."""
 
-PING_INTERVAL = 1.0
-"""Seconds between two pings, unless the seed or its leases need another interval."""
-
 PINGS_PER_TIMEOUT = 3
-PINGS_PER_LEASE = 4
 
 DEFAULT_TIMEOUT = PINGS_PER_TIMEOUT * PING_INTERVAL
 """The session timeout of seeds that have the default failure timeout, in seconds."""
@@ -113,8 +110,6 @@ class PushSession(session.Session):
         """Since when the seed is known to have the history of the view. Only then do its pushes count."""
         self.is_ready = False
         """Whether the seed belongs to this member's cluster, and had a quorum at its latest answer to a ping."""
-        self.is_settled = False
-        """Whether the seed has a quorum, and has sent everything that it knew when it became trusted."""
         self.check: Check | None = None
         self.seed_list: wire.Json | None = None
         self.cluster_version = 1
@@ -136,6 +131,12 @@ class PushSession(session.Session):
             self.connection.say("COTERIE_SHORT_TIMEOUTS")
         self.connection.say("COTERIE_CLUSTER", {"cluster": cluster})
         self.ping(wants_lease)
+
+    def close(self) -> None:
+        """Announces the end. The seed would otherwise take it for a crash, which ends a pause tolerance."""
+        if self.is_extended:
+            self.connection.say("COTERIE_CLOSE")
+        super().close()
 
     def state_reading(self, reads_services: bool) -> None:
         """States whether withdrawals of instances are urgent for this member, if the seed supports that."""

@@ -37,6 +37,14 @@ class Session:
         """The epoch of the seed's latest answer."""
         self.has_diverged = False
         """Whether the seed's latest answer contradicted the view."""
+        self.is_settled = False
+        """Whether the seed has a quorum, and has sent everything that it knew when it became trusted.
+
+        A basic session is never settled.
+        """
+
+    def close(self) -> None:
+        self.connection.close()
 
     def register(self) -> None:
         """Sends a registration, unless one is unanswered."""

@@ -17,9 +17,6 @@ from .waiting import Resend
 
 KIND = RecordKind("pause_tolerance", variant=4, version=7)
 
-LEASE_MARGIN = 2
-"""Seconds of a lease that cover no pause, because the last renewal can precede it and the next one takes time."""
-
 REMOVAL_KNOWN_WITHIN = 10.0
 """Seconds after a pause within which a member reconnects and learns of its removal."""
 
@@ -71,15 +68,16 @@ class OwnPause:
         """Returns the warning for a removal that the member has just learned of, if a pause explains it."""
         self.on_run(math.inf)
         at_least, self._at_least = self._at_least, 0.0
-        covered = lease_time - LEASE_MARGIN if lease_time else tolerance
+        covered = lease.covered_pause(lease_time) if lease_time else tolerance
         # A timer is always a little late, and the time until it was due may have been idle.
         if at_least <= PROBE_TIMEOUT / 4 or self._at_most <= max(PROBE_TIMEOUT, covered):
             return None
-        needed = int(self._at_most) + 1 + (LEASE_MARGIN if lease_time else 0)
-        if needed > PAUSE_TOLERANCE_MAX:
-            remedy = f"`pause_tolerance` and --lease cover at most {PAUSE_TOLERANCE_MAX} s"
-        elif lease_time:
+        if not lease_time and self._at_most < PAUSE_TOLERANCE_MAX:
+            remedy = f"`pause_tolerance={int(self._at_most) + 1}` covers such a pause"
+        elif not lease_time:
+            remedy = f"`pause_tolerance` covers at most {PAUSE_TOLERANCE_MAX} s"
+        elif needed := lease.lease_for(self._at_most):
             remedy = f"--lease {needed}s on the seeds covers such a pause"
         else:
-            remedy = f"`pause_tolerance={needed}` covers such a pause"
+            remedy = "no --lease covers such a pause"
         return f"was removed while it was paused for about {(at_least + self._at_most) / 2:.1f} s; {remedy}"

@@ -179,7 +179,7 @@ class ViewSync:
             session.seed_list = message
             self._adopt_seed_list(session)
         elif kind == "COTERIE_CLOSE":
-            session.connection.close()
+            session.close()
             if message["reason"] == "ended":
                 self._host._on_removed()
             elif message["reason"] in ("other_cluster", "recovered"):
@@ -218,7 +218,7 @@ class ViewSync:
                 # On the next connection, the seed says how its cluster relates to this member's. Closing also drops
                 # a late admission by a cluster that this member chose earlier.
                 if not is_choosing or session.bound_at is not None:
-                    session.connection.close()
+                    session.close()
         due_at = self._poll_bindings([session for session, cluster in named.items() if cluster == self.clusters.own])
         is_waiting = is_choosing and time.monotonic() < self.clusters.choose_at
         return min(due_at, self.clusters.choose_at) if is_waiting else due_at
@@ -254,7 +254,7 @@ class ViewSync:
         self._listener.on_cluster_changed()
         if is_successor:
             for session in host._sessions.values():
-                session.connection.close()
+                session.close()
         else:
             host._history.on_diverged()
             host._rejoin("cluster_changed")
@@ -352,7 +352,7 @@ class ViewSync:
         for ended in (it for it in self._last_trusted if it.connection.is_closed):
             for session in self.sessions():
                 if ended.alive_at < session.opened_at < ended.pushed_at:
-                    session.connection.close()
+                    session.close()
         self._last_trusted = self.trusted()
 
     def _vouch(self, session: PushSession, sent_at: float) -> None:

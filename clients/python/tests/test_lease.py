@@ -1,11 +1,12 @@
 """The rules by which grants make a member active, on a clock that the test sets."""
 
+import json
 import unittest
 from unittest import mock
 
-import test_member  # noqa: F401 (makes the client importable)
+import test_member
 
-from coterie.lease import Lease
+from coterie.lease import Lease, covered_pause, lease_for
 
 OWN = 7
 
@@ -39,6 +40,19 @@ class LeaseTest(unittest.TestCase):
         self.grant("a", 10.0)
         self.assertEqual(self.grant("b", 10.0, ("abc", "abcde")), 0)
         self.assertEqual(self.grant("d", 10.0, ("abcde",)), 10.95)
+
+    def test_added_voter_does_not_shorten_a_running_lease(self):
+        self.assertEqual([self.grant("a", 10.0, ("a",)), self.grant("a", 10.1, ("ab",))], [10.95, 10.95])
+        self.lease.discard("a")
+        self.lease.update()
+        self.assertEqual(self.lease.until, 0)
+
+    def test_margins_match_the_shared_cases(self):
+        cases = json.loads((test_member.ROOT / "common/tests/lease_margins.json").read_text())
+        for case in cases["covered_pause_ms"]:
+            self.assertEqual(covered_pause(case["lease"] / 1000), case["pause"] / 1000)
+        for case in cases["needed_lease_ms"]:
+            self.assertEqual(lease_for(case["pause"] / 1000), case["lease"] and case["lease"] / 1000)
 
     def test_invalid_grants_are_ignored(self):
         for sent_at, fields in [(10, {"granted": None}), (10, {"granted": 6}), (11, {}), (10, {"ms": 60_001})]:

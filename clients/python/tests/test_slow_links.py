@@ -108,6 +108,13 @@ class SessionTest(SlowTest):
             await (await joining).leave()
 
     @on_slow_network(7)
+    async def test_timed_out_session_ends_with_close(self):
+        async with await self.join("1"):
+            self.play("deafen 1")
+            await asyncio.sleep(8)
+            self.assertEqual((self.net.streams[0].is_closed, self.net.requests["CLOSE"]), (True, 1))
+
+    @on_slow_network(7)
     async def test_timeout_of_the_caller_ends_a_download(self):
         self.fill()
         self.net.down.rate, started_at = 4_000, time.monotonic()
@@ -298,6 +305,8 @@ class NeighbourTest(SlowTest):
             dial.assert_called()
             self.assertGreater(stream.network.requests["PING"], 2)
             self.assertFalse(stream.is_closed)
+            await asyncio.sleep(15)
+            self.assertEqual((stream.is_closed, stream.network.requests["CLOSE"]), (True, 1))
 
     @on_slow_network(7)
     async def test_trickling_stranger_is_closed(self):

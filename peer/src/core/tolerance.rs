@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coterie_common::base::limits::PAUSE_TOLERANCE_MAX;
+use coterie_common::detection::lease::lease_for;
 use coterie_common::state::record::{Record, Refusals};
 use coterie_common::wire::message::OwnAction;
 use coterie_common::{Instant, MemberId, Rejection};
@@ -11,10 +12,6 @@ use crate::core::record_sender::{Contents, Form, Header, RecordSender};
 
 /// The time after a pause within which a peer reconnects and learns of its removal.
 const REMOVAL_KNOWN_WITHIN: Duration = Duration::from_secs(10);
-
-/// The part of a lease that covers no pause. The last renewal can precede the pause by a second, and the next one takes
-/// time.
-pub(crate) const LEASE_MARGIN: Duration = Duration::from_secs(2);
 
 /// The statement of the tolerance.
 ///
@@ -91,15 +88,16 @@ impl OwnPause {
         if self.at_most <= harmless || now.since(self.ended_at) > REMOVAL_KNOWN_WITHIN {
             return None;
         }
-        let needed = Duration::from_secs(self.at_most.as_secs() + 1) + LEASE_MARGIN * has_leases.into();
-        let remedy = match has_leases {
-            _ if needed > PAUSE_TOLERANCE_MAX => {
-                format!("--pause-tolerance and --lease cover at most {PAUSE_TOLERANCE_MAX:?}")
+        let tolerance = Duration::from_secs(self.at_most.as_secs() + 1);
+        let remedy = match lease_for(self.at_most) {
+            Some(lease) if has_leases => format!("--lease {lease:?} on the seeds covers such a pause"),
+            _ if has_leases => "no --lease covers such a pause".to_owned(),
+            _ if tolerance > PAUSE_TOLERANCE_MAX => {
+                format!("--pause-tolerance covers at most {PAUSE_TOLERANCE_MAX:?}")
             }
-            true => format!("--lease {needed:?} on the seeds covers such a pause"),
-            false => {
-                format!("--pause-tolerance {needed:?} covers such a pause (`Join::pause_tolerance` in Rust)")
-            }
+            _ => format!(
+                "--pause-tolerance {tolerance:?} covers such a pause (`Join::pause_tolerance` in Rust)"
+            ),
         };
         let length = (self.at_least + self.at_most).as_secs_f64() / 2.0;
         Some(format!("this member was removed while it was paused for about {length:.1} s; {remedy}"))
@@ -120,8 +118,9 @@ mod tests {
             pause.explain_removal(end + time(after), time(650), has_leases).unwrap_or_default()
         };
         assert!(explain(2_200, 200, false).contains("about 2.1 s; --pause-tolerance 3s covers"));
-        assert!(explain(2_200, 200, true).contains("; --lease 5s on the seeds"));
-        assert!(explain(61_000, 200, false).ends_with("cover at most 60s"));
+        assert!(explain(2_200, 200, true).contains("; --lease 4s on the seeds"));
+        assert!(explain(56_000, 200, true).ends_with("no --lease covers such a pause"));
+        assert!(explain(61_000, 200, false).ends_with("covers at most 60s"));
         assert_eq!(explain(600, 200, false), "");
         assert_eq!(explain(2_200, 10_001, false), "");
     }

@@ -1,12 +1,12 @@
 //! Connects this peer's pause tolerance to the membership and the sessions.
 
 use coterie_common::Instant;
+use coterie_common::detection::lease::covered_pause;
 use coterie_common::health::warnings::TOLERANCE_WITHOUT_EFFECT;
 use coterie_common::history::Claims;
 use coterie_common::state::record::RecordKind;
 
 use crate::core::Peer;
-use crate::core::tolerance::LEASE_MARGIN;
 
 const KIND: RecordKind = RecordKind::PauseTolerance;
 
@@ -37,7 +37,7 @@ impl Peer {
             .config
             .timeouts()
             .probe_timeout()
-            .max(self.seeds.lease().unwrap_or_default().saturating_sub(LEASE_MARGIN));
+            .max(covered_pause(self.seeds.lease().unwrap_or_default()));
         if !has_leases {
             harmless = harmless.max(self.tolerance.accepted());
         }
