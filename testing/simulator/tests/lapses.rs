@@ -33,14 +33,14 @@ fn waiting_candidate_that_cannot_open_connections_is_skipped() {
     assert_eq!(leaders(&plan).0, [0, 2]);
 }
 
-/// A fourth seed ends the lease of peer 1 early, so the peer does not know that the seeds then end its campaigns.
+/// The removal of a seed ends the lease of peer 1 early, so the peer does not know that the seeds then end its campaigns.
 #[test]
 fn campaigns_that_are_sent_again_get_rising_tokens() {
     let mut plan = exclusive([
         (AT, Fault::Campaign(1, 0)),
-        (AT + 200, Fault::CutOutgoing(1, vec![Host::Seed(2), Host::Seed(3)])),
-        (AT + 1_500, Fault::AddSeed(3)),
-        (AT + 5_000, cut_outgoing(1, SEEDS + 1)),
+        (AT + 200, Fault::CutOutgoing(1, vec![Host::Seed(2)])),
+        (AT + 1_500, Fault::RemoveSeed(1)),
+        (AT + 5_000, cut_outgoing(1, SEEDS)),
         (AT + 5_100, Fault::Resign(0, 0)),
         (AT + 5_000 + LONG, Fault::Heal),
         (AT + 2 * LONG, Fault::Resign(2, 0)),

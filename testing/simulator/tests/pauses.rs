@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use coterie_common::detection::lease::covered_pause;
 use coterie_common::{Event, Instant, Version};
 use coterie_peer::core::{CampaignState, CandidacyEvent};
 use coterie_seed::core::entry::Applied;
@@ -13,6 +14,7 @@ use coterie_simulator::check::observed::Observed;
 use coterie_simulator::check::truth::Truth;
 use coterie_simulator::invariants;
 use coterie_simulator::model::host::Host;
+use coterie_simulator::model::site::Uplink;
 use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::{Fault, Worker};
 use coterie_simulator::plan::injected_bug::InjectedBug;
@@ -40,6 +42,8 @@ struct Record {
     /// The number of available instances in each catalog that the last peer has served.
     served: Vec<usize>,
     warnings: Vec<String>,
+    /// The end of the victim's lease, and the shortest rest of it that a renewal has found.
+    lease: Option<(Instant, Duration)>,
 }
 
 struct Recorder(Rc<RefCell<Record>>);
@@ -70,6 +74,10 @@ impl Invariant for Recorder {
             }
             Observed::CampaignChanged { state: CampaignState::Leading { .. }, .. }
             | Observed::CandidacyChanged { event: CandidacyEvent::Granted { .. }, .. } => record.moves += 1,
+            Observed::Active { member, until } if member.address == VICTIM.address() => {
+                let rest = record.lease.map_or(Duration::MAX, |(end, least)| least.min(end.since(now)));
+                record.lease = Some((until, rest));
+            }
             Observed::CatalogServed { peer, catalog } if peer == Host::Peer(PEERS - 1).address() => {
                 record.served.push(catalog.available_endpoints("web").len());
             }
@@ -133,6 +141,43 @@ fn pauses_and_cuts_within_the_tolerance_move_no_work() {
     }
 }
 
+/// The pauses begin at every phase of the pings and of the leader's rounds.
+#[test]
+fn member_keeps_its_lease_through_the_covered_pause() {
+    for (seconds, is_secure) in [(10, true), (4, false)] {
+        let lease = Duration::from_secs(seconds);
+        let pause =
+            |round| (2_000 + round * (seconds * 1_000 + 1_090), Fault::Pause(VICTIM, covered_pause(lease)));
+        let mut plan = plan(0, (0..12).map(pause));
+        (plan.swarm.lease, plan.swarm.is_secure) = (lease, is_secure);
+        let seen = record(&plan);
+        assert_eq!((seen.removed.len(), seen.moves, seen.cleared.len()), (0, 0, 12), "{seen:?}");
+        assert!(seen.lease.is_some_and(|(_, rest)| !rest.is_zero()), "{seen:?}");
+    }
+}
+
+fn delay(peers: usize, round_trip: u64) -> Fault {
+    let link = Uplink { round_trip: Duration::from_millis(round_trip), ..Uplink::default() };
+    Fault::Site((0..peers).map(Host::Peer).collect(), link)
+}
+
+#[test]
+fn congestion_removes_no_member_within_its_tolerance() {
+    for (peers, round_trip) in [(1, 1_500), (1, 2_500), (4, 2_500), (4, 3_500), (4, 6_000)] {
+        let seen = record(&plan(60, [(0, delay(peers, round_trip)), (20_000, Fault::Heal)]));
+        assert_eq!((seen.removed.len(), seen.moves), (0, 0), "{peers} at {round_trip} ms: {seen:?}");
+    }
+}
+
+#[test]
+fn reset_with_a_new_delay_removes_no_member_within_its_tolerance() {
+    for (round_trip, reset_at) in [(250, 1_000), (300, 0), (400, 0), (700, 0)] {
+        let faults = [(0, delay(1, round_trip)), (reset_at, Fault::ResetConnections(VICTIM))];
+        let seen = record(&plan(20, faults));
+        assert_eq!((seen.removed.len(), seen.moves), (0, 0), "{round_trip} ms: {seen:?}");
+    }
+}
+
 #[test]
 fn longest_tolerance_outlasts_the_timeouts_of_connections() {
     for fault in [cut(1), Fault::DropInbound(VICTIM)] {
@@ -178,7 +223,10 @@ fn tolerance_delays_no_crash_leave_or_revocation() {
         let mut plan = plan(60, faults.clone());
         plan.swarm.is_secure = true;
         let seen = record(&plan);
-        assert!((4_000..5_000).contains(&seen.removed[0]), "{faults:?}: {seen:?}");
+        // A vanished container costs one full probe, which can follow a running one.
+        let is_probed_twice = faults.len() == 3;
+        let end = if is_probed_twice { 5_600 } else { 5_000 };
+        assert!((4_000..end).contains(&seen.removed[0]), "{faults:?}: {seen:?}");
     }
 }
 

@@ -2,17 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::LEASE_RANGE;
+use coterie_common::detection::lease::usable_part;
 use coterie_common::wire::message::{Lease, SeedId};
 use coterie_common::{EventLine, Feature, Incarnation, Instant, Version, majority};
 
 use crate::core::context::Context;
 use crate::core::effect::{Activity, Effect, SeedSlot};
-
-/// The percentage by which the peer shortens each lease, to allow for clock drift. It covers two clocks that are each
-/// off by 2%, about 100 times the usual error.
-const CLOCK_DRIFT_PERCENT: Knob<u32> = Knob::new("CLOCK_DRIFT_PERCENT", 5).at_least(5);
 
 /// The lease grants that this peer holds.
 #[derive(Clone, Debug, Default)]
@@ -21,6 +17,8 @@ pub(super) struct LeaseGrants {
     held: BTreeMap<SeedSlot, Grant>,
     /// The period of this peer's lease, as last passed to the shell.
     published: Option<Activity>,
+    /// Whether a grant was dropped since then, which may end that period early.
+    has_dropped: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -51,7 +49,7 @@ impl LeaseGrants {
         if lease.granted != Some(own) || ping_sent_at > now || !LEASE_RANGE.contains(&lease.time) {
             return;
         }
-        let time = lease.time * (100 - CLOCK_DRIFT_PERCENT.get()) / 100;
+        let time = usable_part(lease.time);
         assert!(time < lease.time, "the lease of {:?} was not shortened: {time:?}", lease.time);
         let activity = Activity { incarnation: own, ping_sent_at, until: ping_sent_at + time };
         let outlasts_session = cluster_version.supports(Feature::LastingLeases);
@@ -62,17 +60,20 @@ impl LeaseGrants {
 
     /// Drops the grant of an ended session, unless it outlasts the session.
     pub(super) fn handle_session_ended(&mut self, slot: SeedSlot) {
-        self.held.retain(|from, grant| *from != slot || grant.outlasts_session);
+        if self.held.get(&slot).is_some_and(|grant| !grant.outlasts_session) {
+            self.discard(slot);
+        }
     }
 
     /// Drops the grant from a slot whose seed was removed or now belongs to another cluster.
     pub(super) fn discard(&mut self, slot: SeedSlot) {
-        self.held.remove(&slot);
+        self.has_dropped |= self.held.remove(&slot).is_some();
     }
 
     /// Drops all grants when this peer rejoins, changes its cluster or discards its view.
     pub(super) fn clear(&mut self) {
         self.held.clear();
+        self.has_dropped = true;
     }
 
     /// Returns the period that a majority of grants covers, if it has not ended. It needs a majority of every voter set
@@ -99,7 +100,12 @@ impl LeaseGrants {
 
     /// Publishes the activity if it has changed, and logs `ACTIVE` or `INACTIVE` on a transition.
     pub(super) fn poll(&mut self, cx: &mut Context, own: Option<Incarnation>, seeds: usize) {
-        let activity = own.and_then(|_| self.activity(cx.now));
+        // A later grant does not withdraw the earlier ones. It may name an added seed that has granted nothing yet.
+        let is_intact = !std::mem::take(&mut self.has_dropped);
+        let running =
+            self.published.filter(|it| is_intact && cx.now < it.until && Some(it.incarnation) == own);
+        let activity =
+            running.into_iter().chain(own.and_then(|_| self.activity(cx.now))).max_by_key(|it| it.until);
         if activity == self.published {
             return;
         }
@@ -211,6 +217,24 @@ mod tests {
         assert_eq!(until(&grants, 1_001), None, "one grant names a set of five seeds");
         grant(&mut grants, 3, 1_000, &[&[0, 1, 2, 3, 4]]);
         assert_eq!(until(&grants, 1_001), Some(at(1_475)));
+    }
+
+    #[test]
+    fn added_voter_does_not_shorten_a_running_lease() {
+        let mut cx = Context::new("10.0.0.1:1".parse().unwrap(), crate::core::Config::default(), [0; 32]);
+        let mut published = |grants: &mut LeaseGrants, now| {
+            cx.begin_step(at(now));
+            grants.poll(&mut cx, Some(OWN), 2);
+            cx.take_effects();
+            grants.published()
+        };
+        let mut grants = LeaseGrants::default();
+        grant(&mut grants, 0, 1_000, &[&[0]]);
+        assert_eq!(published(&mut grants, 1_001), Some(at(1_475)));
+        grant(&mut grants, 0, 1_100, &[&[0, 1]]);
+        assert_eq!(published(&mut grants, 1_101), Some(at(1_475)));
+        grants.discard(SeedSlot(0));
+        assert_eq!(published(&mut grants, 1_102), None, "the seed belongs to another cluster");
     }
 
     #[test]

@@ -280,8 +280,15 @@ impl SeedSessions {
         self.introduced().next().is_some() && self.clusters.has_recent_quorum(now)
     }
 
-    /// Closes a session and records it as lost.
+    /// Returns whether the last `PONG` on an open session was ready.
+    pub(crate) fn has_ready_seed(&self) -> bool {
+        self.open().any(|seed| self.slots.get(seed).session.is_ready)
+    }
+
+    /// Closes a session and records it as lost. Without the `Close` message, the seed would take the end for a crash,
+    /// which ends a pause tolerance.
     pub(crate) fn close(&mut self, cx: &mut Context, seed: SeedSlot, reason: &str) {
+        self.send(cx, seed, Message::Close(CloseReason::ShuttingDown));
         cx.emit(Effect::CloseSession(seed));
         self.handle_lost(cx, seed, reason.to_owned());
     }

@@ -44,7 +44,10 @@ impl Seed {
             MeshMessage::MemberReturned(member) => self.handle_member_returned(member),
             // A seed may send only its own vote.
             MeshMessage::Vote(reply) if reply.vote.seed != from => self.cx.count(Counter::VotesOfOthers),
-            MeshMessage::Vote(reply) => self.handle_vote(reply),
+            MeshMessage::Vote(reply) => {
+                self.leadership.record_vote(from);
+                self.handle_vote(reply);
+            }
             // The sender may have learned of an election before this seed.
             MeshMessage::Soft(state) if state.term > self.leadership.term() => {
                 self.presence.buffer_early(from, state);
@@ -369,7 +372,7 @@ impl Seed {
         loop {
             // Close the rejected ballots first, to make room for queued ones.
             for (dead, rejection) in self.leader.deaths.poll_verdicts(&mut self.cx, &self.registry) {
-                if rejection.reason == RejectReason::Alive && self.is_within_tolerance(dead) {
+                if rejection.reason == RejectReason::Alive && self.registry.marks().is_unreachable(dead) {
                     self.reject_death(dead, &Rejection::returned_from_pause());
                     self.handle_member_returned(dead);
                 } else {

@@ -102,6 +102,7 @@ impl Seed {
         if let Some(report) = self.cx.exits.get(proposal.removes()).cloned() {
             self.cx.send_to_seed(seed, MeshMessage::Exit(Box::new(report)));
         }
+        self.leadership.record_proposal(self.cx.now, &self.registry, seed);
         self.cx.send_to_seed(seed, proposal.into());
     }
 }

@@ -14,7 +14,8 @@
 //! ```
 //!
 //! If a marked member sends any message to a seed, that seed sends `MemberReturned` to the leader. The leader then
-//! proposes to clear the mark, and that entry also rejects the ballot on the death. Members get the count of the marks.
+//! proposes to clear the mark. That entry also rejects the ballot on the death, so the seeds grant a lease again at once.
+//! Members get the count of the marks.
 
 use coterie_common::base::limits::SESSION_SILENCE_MAX;
 use coterie_common::wire::message::{
@@ -108,11 +109,6 @@ impl Seed {
         self.voter.pause_tolerance(&self.cx, &self.registry, member).is_some()
     }
 
-    /// Returns whether `member` is marked, and its removal waits for a pause tolerance.
-    pub(super) fn is_within_tolerance(&self, member: MemberId) -> bool {
-        self.registry.marks().is_unreachable(member) && self.has_pause_tolerance(member)
-    }
-
     /// Returns whether a reported break may be a timeout, which must not end a tolerance. An older reporter names both
     /// alike.
     pub(super) fn may_be_timeout(&self, id: SessionId, report: &DeathReport) -> bool {
@@ -135,8 +131,7 @@ impl Seed {
     /// Notifies the leader if the last message on a session came from a marked member.
     pub(super) fn notice_return(&mut self, id: SessionId) {
         let Some(member) = self.sessions.member_on(id) else { return };
-        if !self.voter.silent_members.record_message(self.cx.now, member) || !self.has_pause_tolerance(member)
-        {
+        if !self.voter.silent_members.record_message(self.cx.now, member) {
             return;
         }
         match self.leadership.leader() {
@@ -161,15 +156,16 @@ impl Seed {
         }
     }
 
-    /// Starts and ends the tolerances of the members whose marks have changed. Call it before the changes are pushed.
+    /// Starts and ends the tolerances and the death ballots of the members whose marks have changed. Call it before the changes are pushed.
     pub(super) fn handle_marks_changed(&mut self, changes: &[Reachability]) {
         self.voter.silent_members.follow_marks(self.cx.now, self.registry.marks());
         for &Reachability { member, is_reachable, .. } in changes {
-            if is_reachable
-                && self.has_pause_tolerance(member)
-                && self.leader.deaths.is_undecided_on_silence(member)
-            {
+            if is_reachable && self.leader.deaths.is_undecided_on_silence(member) {
                 self.reject_death(member, &Rejection::returned_from_pause());
+            }
+            // The leader has ignored the queries during that ballot, and the member's next ping may come too late.
+            if is_reachable {
+                self.voter.leases.drop_query(member);
             }
         }
         // After a short silence, a member still reads these sessions.

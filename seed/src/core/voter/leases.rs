@@ -152,6 +152,11 @@ impl Leases {
         self.queries.contains_key(&member)
     }
 
+    /// Drops the open query about `member`, so that the next attempt to grant sends a new one.
+    pub(crate) fn drop_query(&mut self, member: MemberId) {
+        self.queries.remove(&member);
+    }
+
     /// Returns whether this process has granted `member` a lease at any time.
     pub(crate) fn has_ever_granted(&self, member: MemberId) -> bool {
         self.grants.get(&member).is_some_and(|grant| grant.until > Instant::START)

@@ -74,6 +74,9 @@ const MEASURED_WITHIN: Knob<Duration> = Knob::new("MEASURED_WITHIN", Duration::f
 const UNMEASURED_CONNECT_TIMEOUT: Knob<Duration> =
     Knob::new("UNMEASURED_CONNECT_TIMEOUT", Duration::from_millis(600)).at_least(Duration::from_millis(500));
 
+/// The further time for the answer, if a connection gets the whole time of a probe to open. A slow connection extends it.
+const ANSWER_AFTER_CONNECT: Duration = Duration::from_millis(50);
+
 /// The state with which this seed votes and grants leases. `routes` calls the public parts directly, and each of them
 /// guards its own state.
 #[derive(Clone, Debug, Default)]
@@ -226,7 +229,7 @@ impl Voter {
                 Some(self.vote_on_death(cx, inputs, &proposal, found))
             }
             Some(_) | None => {
-                let order = self.probe_order(cx, target, member.wire, conditions_for(proposal.cause));
+                let order = self.suspect_order(cx, registry, member, proposal.cause);
                 let abstention = vote_on_death(cx.now, me, &proposal, ProbeResult::unprobed(cx.now));
                 let is_probed = self.probe(cx, registry, order, ProbePurpose::Death(leader, proposal));
                 (!is_probed).then(|| abstention.into())
@@ -353,7 +356,7 @@ impl Voter {
         if self.probes.is_running(target) || self.probes.recent(cx.now, target).is_some_and(is_known) {
             return;
         }
-        let order = self.probe_order(cx, target, member.wire, conditions_for(cause));
+        let order = self.suspect_order(cx, registry, member, cause);
         if self.probe(cx, registry, order, ProbePurpose::Result) {
             self.hinted.insert(target);
         }
@@ -391,6 +394,20 @@ impl Voter {
             }
             None => order,
         }
+    }
+
+    /// Returns the order for probing a suspect. Unlike a peer, a seed measures no packet loss.
+    fn suspect_order(&self, cx: &Context, registry: &Registry, member: &Member, cause: Cause) -> ProbeOrder {
+        let conditions = ProbeConditions { after_break: cause.is_break(), ..ProbeConditions::NORMAL };
+        let order = self.probe_order(cx, target_of(member), member.wire, conditions);
+        if !cause.is_break() || self.pause_tolerance(cx, registry, member.id).is_none() {
+            return order;
+        }
+        // This probe ends the tolerance if no connection opens. The break may have come with a slower path, so a
+        // connection gets as long as in a full probe.
+        let full = self.probe_order(cx, order.target(), member.wire, ProbeConditions::NORMAL);
+        let connect_timeout = full.timeout.max(cx.config.timeouts().probe_timeout());
+        ProbeOrder { connect_timeout, timeout: connect_timeout + ANSWER_AFTER_CONNECT, ..order }
     }
 
     fn allowance(&self, now: Instant, registry: &Registry) -> Allowance {
@@ -599,11 +616,6 @@ impl Voter {
         self.cast_votes.expire(cx.now, cx.config.timeouts().scale(BALLOT_TIME_MAX.get()));
         self.hinted.retain(|target| self.probes.is_running(*target));
     }
-}
-
-/// Returns the conditions for probing a suspect. Unlike a peer, a seed measures no packet loss.
-fn conditions_for(cause: Cause) -> ProbeConditions {
-    ProbeConditions { after_break: cause.is_break(), ..ProbeConditions::NORMAL }
 }
 
 fn target_of(member: &Member) -> ProbeTarget {

@@ -5,7 +5,8 @@
 //! seeds must not have been able to reach the peer during the whole period that the evidence can come from.
 //!
 //! This also holds behind a slow link, with the documented exception: a member whose connections break may be removed in
-//! the seconds that the seeds need to measure a new delay.
+//! the seconds that the seeds need to measure a new delay. The exception does not apply to a member with a pause
+//! tolerance, unless a seed has run with leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -45,6 +46,9 @@ pub(super) struct Accuracy {
     /// The deaths from `wrong` that are in the entry that is being committed.
     committing: BTreeMap<MemberId, usize>,
     sites: Vec<Site>,
+    /// Since when each member has had a pause tolerance.
+    tolerant_since: BTreeMap<MemberId, Instant>,
+    ran_with_leases: bool,
 }
 
 impl Accuracy {
@@ -85,7 +89,9 @@ impl Invariant for Accuracy {
                     let Some(member) = truth.registry().member(record.dead) else { continue };
                     let window = self.evidence_window(member.id);
                     let mut reached = truth.reached_by(member.id.address, member.life, now, window);
-                    if record.cause.is_break() {
+                    let is_tolerant =
+                        self.tolerant_since.get(&member.id).is_some_and(|at| now.since(*at) >= window);
+                    if record.cause.is_break() && (self.ran_with_leases || !is_tolerant) {
                         let seeds = truth.registry().seeds();
                         reached.retain(|seed| {
                             !seeds.get(seed).is_some_and(|it| self.is_unmeasured(now, member.id, &it.address))
@@ -119,10 +125,20 @@ impl Invariant for Accuracy {
                     }
                 }
                 self.committing.clear();
+                let tolerances = truth.registry().records().tolerances().current();
+                self.tolerant_since.retain(|member, _| tolerances.contains_key(member));
+                for member in tolerances.keys() {
+                    self.tolerant_since.entry(*member).or_insert(now);
+                }
                 Ok(())
             }
             Observed::SeedsRestored { .. } | Observed::EntriesLost { .. } => {
                 self.discarded = self.wrong.keys().copied().collect();
+                self.tolerant_since.clear();
+                Ok(())
+            }
+            Observed::LeaseConfigured { lease } => {
+                self.ran_with_leases |= !lease.is_zero();
                 Ok(())
             }
             Observed::SiteAdded { hosts, round_trip } => {
