@@ -67,7 +67,7 @@ impl Node {
                         if !delay.is_zero() {
                             sleep(delay).await;
                         }
-                        reply.send(())
+                        reply.send(true)
                     });
                 }
             }

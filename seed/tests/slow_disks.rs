@@ -60,7 +60,7 @@ fn watch_leaders(mut notices: mpsc::Receiver<Notice>) -> mpsc::UnboundedReceiver
         while let Some(notice) = notices.recv().await {
             match notice {
                 Notice::Leader(leader, _) => drop(sender.send(leader)),
-                Notice::Watchdog(ack) => drop(ack.send(())),
+                Notice::Watchdog(ack) => drop(ack.send(true)),
                 _ => {}
             }
         }

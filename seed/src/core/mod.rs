@@ -294,6 +294,11 @@ impl Seed {
         self.leadership.set_unacknowledged(time.is_some_and(|time| time >= limit));
     }
 
+    /// Returns whether this seed gets the requests and the votes of a quorum. A leader that does not should give way.
+    pub fn reaches_quorum(&self) -> bool {
+        self.leadership.reaches_quorum(&self.cx, &self.registry)
+    }
+
     /// Records why the log cannot commit, or that it can. A seed whose log cannot commit is not ready.
     pub fn set_commit_stall(&mut self, reason: Option<String>) {
         self.leadership.set_commit_stall(reason);

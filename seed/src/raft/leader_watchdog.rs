@@ -1,5 +1,5 @@
-//! The leader's watchdog, which transfers leadership if the disk stalls, the core is late, CPU time is short or
-//! commits have stopped for another reason.
+//! The leader's watchdog, which transfers leadership if the disk stalls, the core is late or cut off, CPU time is short
+//! or commits have stopped for another reason.
 //!
 //! Raft runs on its own thread, so its heartbeats would keep a leader in office that can no longer decide anything.
 //! Each of the detectors limits how often it fires, so that a problem on all seeds does not pass leadership
@@ -15,7 +15,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::Notice;
 use super::store::Store;
-use super::transfer::Leadership;
+use super::transfer::{LAG_MAX, Leadership};
 
 /// The interval between checks, unless two heartbeats take longer. The value is not measured.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -33,6 +33,7 @@ pub(super) async fn run(
     let mut core = BusyCore { multiplier: 1, late_at: None };
     let mut starvation = Starvation::default();
     let mut commits = StalledCommits::default();
+    let mut decisions = StalledCommits::default();
     // A new leader must not make up for the checks that it skipped as a follower.
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !notices.is_closed() && leadership.wait_until_elected().await {
@@ -40,9 +41,18 @@ pub(super) async fn run(
         if disk.check(clock.now(), store.first_unwritten_commit()) && leadership.leads() {
             step_down(&leadership, "the leader's disk is stalled").await;
         }
-        if !core.responds_in_time(&notices).await && leadership.leads() {
+        let reaches_quorum = core.ask(&notices).await;
+        if reaches_quorum.is_none() && leadership.leads() {
             core.record_late(clock.now());
             step_down(&leadership, "the leader is too busy to process requests").await;
+        }
+        // Such a leader has nothing to commit, because the requests or the votes are stuck on the cores' connections.
+        // A follower that is catching up casts no votes either, but could not take over.
+        let is_cut_off = reaches_quorum == Some(false)
+            && leadership.has_quorum()
+            && leadership.transfer_target(LAG_MAX).is_some();
+        if decisions.check(clock.now(), is_cut_off.then_some(0), None) {
+            step_down(&leadership, "only the leader's heartbeats get through to the other seeds").await;
         }
         if starvation.check(&clock, store.last_index(), heartbeat).await && leadership.leads() {
             step_down(&leadership, "the leader is starved of CPU").await;
@@ -121,8 +131,8 @@ struct BusyCore {
 }
 
 impl BusyCore {
-    /// Sends a notice to the core's task, and returns whether it answers within its allowance.
-    async fn responds_in_time(&self, notices: &mpsc::Sender<Notice>) -> bool {
+    /// Sends a notice to the core's task, and returns its answer. Returns `None` if the task exceeds its allowance.
+    async fn ask(&self, notices: &mpsc::Sender<Notice>) -> Option<bool> {
         let mut answered = pin!(async {
             let (reply, response) = oneshot::channel();
             // The send is inside the timeout, because a stalled core leaves the queue full.
@@ -130,11 +140,12 @@ impl BusyCore {
             response.await.ok()
         });
         for _ in 0..CORE_WAITS * self.multiplier {
-            if timeout(CORE_WAIT, &mut answered).await.is_ok() {
-                return true;
+            if let Ok(answer) = timeout(CORE_WAIT, &mut answered).await {
+                // A core that has stopped needs no transfer from here.
+                return Some(answer.unwrap_or(true));
             }
         }
-        false
+        None
     }
 
     /// Doubles the allowance if the core was also late recently, and resets it otherwise.

@@ -47,8 +47,9 @@ pub enum Notice {
     Failed(Entry),
     /// The outcome of the proposal is unknown. The next leader may still commit the entry.
     Lost(Entry),
-    /// The leader watchdog's check that the core's task is responsive. The task replies on the channel.
-    Watchdog(oneshot::Sender<()>),
+    /// The leader watchdog's check that the core's task is responsive. The task replies whether the core exchanges
+    /// messages with a quorum.
+    Watchdog(oneshot::Sender<bool>),
     /// The leader contradicts a committed entry. The seed must stop, and must not start on its directory again.
     Diverged(Divergence),
     /// Raft has stopped permanently, usually because of a disk error.

@@ -64,13 +64,18 @@ impl Leadership {
         voters.any(|id| id != self.me.0).then(|| acknowledged.elapsed())
     }
 
+    /// Whether this seed leads, and a quorum answers on Raft's connections.
+    pub(super) fn has_quorum(&self) -> bool {
+        self.leads() && self.links.has_quorum(self.links.options.lease())
+    }
+
     /// If this leader reaches a quorum and yet waits for it, returns a number that changes with each step towards the
     /// next commit. A follower that catches up takes such steps.
     pub(super) fn commit_progress(&self) -> Option<u64> {
-        let lease = self.links.options.lease();
-        if !self.leads() || !self.links.has_quorum(lease) {
+        if !self.has_quorum() {
             return None;
         }
+        let lease = self.links.options.lease();
         let rejects_entries = self.unacknowledged_for().is_some_and(|time| time >= lease);
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -104,6 +104,12 @@ impl Lab {
         Ok(())
     }
 
+    /// Silently drops the packets of more than `max_bytes` bytes from `from` to `to`.
+    pub fn drop_large_packets_between(&mut self, from: usize, to: usize, max_bytes: u16) -> io::Result<()> {
+        let (source, large) = (self.hosts[from].address.ip().to_string(), format!("{}:65535", max_bytes + 1));
+        self.iptables(to, &["-A", "INPUT", "-s", &source, "-m", "length", "--length", &large, "-j", "DROP"])
+    }
+
     /// Limits a host's link to `kbits` kbit/s in each direction, with a queue of 50 ms plus 16 KiB. With `None`, the
     /// link only counts its bytes. Call it once per host.
     pub(super) fn limit_rate(&mut self, index: usize, kbits: Option<u32>) -> io::Result<()> {

@@ -50,6 +50,9 @@ pub(crate) struct Leadership {
     names: BTreeMap<SeedId, String>,
     /// The versions that each other seed last stated. They outlast its connections.
     versions: BTreeMap<SeedId, VersionRange>,
+    /// When this leader sent each seed the first and the last proposal since that seed's last vote. It outlasts the
+    /// connections, because a path that drops large packets lets each new connection open.
+    unanswered: BTreeMap<SeedId, (Instant, Instant)>,
     progress: LogProgress,
     /// Whether a quorum was available at the last check, or `None` if there has never been one.
     had_quorum: Option<bool>,
@@ -97,6 +100,7 @@ impl Leadership {
             others: BTreeMap::new(),
             names: BTreeMap::new(),
             versions: BTreeMap::new(),
+            unanswered: BTreeMap::new(),
             progress: LogProgress::new(config.printed),
             had_quorum: None,
             is_unacknowledged: false,
@@ -230,6 +234,7 @@ impl Leadership {
         self.leader = leader;
         self.term = term;
         self.failover = Failover::default();
+        self.unanswered.clear();
         self.has_known_leader |= leader.is_some();
         Some(Election { is_new_term })
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use coterie_common::base::limits::SEED_SILENCE_MAX;
 use coterie_common::health::warnings::{CANNOT_COMMIT, VOTER_CHANGE_BLOCKED};
 use coterie_common::wire::message::SeedId;
 use coterie_common::{EventLine, Instant, majority};
@@ -45,6 +46,29 @@ impl Leadership {
         let is_changing = registry.cluster().is_some() && registry.voter_sets() != [desired.clone()];
         let blocked = is_changing.then(|| self.missing_quorum(cx.now, registry, &desired)).flatten();
         cx.set_warning(&VOTER_CHANGE_BLOCKED, blocked);
+    }
+
+    /// Records that this leader has sent `seed` a proposal. A seed that is down owes no answer after its return.
+    pub(crate) fn record_proposal(&mut self, now: Instant, registry: &Registry, seed: SeedId) {
+        if self.is_available(now, registry, seed) {
+            self.unanswered.entry(seed).or_insert((now, now)).1 = now;
+        }
+    }
+
+    /// Records a vote from `seed`, on any subject.
+    pub(crate) fn record_vote(&mut self, seed: SeedId) {
+        self.unanswered.remove(&seed);
+    }
+
+    /// Returns whether this seed exchanges messages with a quorum. A voter does not count if its messages do not arrive,
+    /// or if it has answered no proposal for the same time. Raft has other connections, which may still work.
+    pub(crate) fn reaches_quorum(&self, cx: &Context, registry: &Registry) -> bool {
+        let limit = cx.config.timeouts().scale(SEED_SILENCE_MAX.get()).max(SEED_SILENCE_MAX.get());
+        let answers = |seed: &&SeedId| {
+            self.is_available(cx.now, registry, **seed)
+                && self.unanswered.get(seed).is_none_or(|(first, last)| last.since(*first) < limit)
+        };
+        registry.voter_sets().iter().all(|set| set.iter().filter(answers).count() >= majority(set.len()))
     }
 
     /// Describes the missing seeds if `voters` has no available quorum.

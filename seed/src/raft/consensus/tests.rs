@@ -35,7 +35,7 @@ async fn start(
                     StateRequest::Copy(reply) => _ = reply.send(Registry::default()),
                 },
                 Some(notice) = notified.recv() => if let Notice::Watchdog(reply) = notice {
-                    let _ = reply.send(());
+                    let _ = reply.send(true);
                 },
                 else => return,
             }

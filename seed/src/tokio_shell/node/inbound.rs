@@ -52,7 +52,7 @@ impl Node {
             Notice::Lost(entry) => self.step(Input::ProposalLost(entry)),
             Notice::Watchdog(reply) => {
                 // The watchdog may have timed out already.
-                let _ = reply.send(());
+                let _ = reply.send(self.core.reaches_quorum());
             }
             Notice::Diverged(Divergence { leader, term, committed }) => {
                 let leader =

@@ -45,3 +45,25 @@ pub(crate) fn cluster_works_with_mtu_black_hole(kind: HostKind) {
         hosts.lab.stderr(peer).contains(" has not answered the registration yet")
     });
 }
+
+/// The joiner's long request, or else the long proposal, blocks the connections between the cores. Raft's work on.
+pub(crate) fn leader_behind_a_black_hole_gives_way(kind: HostKind, is_inbound: bool) {
+    const PACKET_BYTES_MAX: u16 = 1_000;
+    let tag = format!("note={}", super::common::varied_text(0, 5_000));
+    let mut hosts = Hosts::start_cluster_with(kind, 3, 2, &["--messages", "0", "--tag", &tag]);
+    let (peer, leader) = (hosts.peers()[0], hosts.leader());
+    hosts.lab.stop(peer).unwrap();
+    hosts.lab.cut_outgoing(peer, leader).unwrap();
+    for follower in hosts.seeds().into_iter().filter(|seed| *seed != leader) {
+        let (from, to) = if is_inbound { (follower, leader) } else { (leader, follower) };
+        hosts.lab.drop_large_packets_between(from, to, PACKET_BYTES_MAX).unwrap();
+    }
+    let mark = hosts.mark();
+    hosts.start(peer);
+    wait_until("the transfer", || {
+        hosts.lab.stderr(leader).contains("only the leader's heartbeats get through")
+    });
+    hosts.wait_for("the join", mark, &[peer], |_, e| e.event == "JOINED");
+    assert_ne!(hosts.leader(), leader);
+    hosts.assert_no_deaths(mark);
+}

@@ -86,6 +86,20 @@ fn cluster_works_with_mtu_black_hole() {
 }
 
 #[test]
+fn leader_that_gets_no_long_request_gives_way() {
+    if let Some(material) = namespaces() {
+        large_packets::leader_behind_a_black_hole_gives_way(material, true);
+    }
+}
+
+#[test]
+fn leader_whose_long_proposals_are_lost_gives_way() {
+    if let Some(material) = namespaces() {
+        large_packets::leader_behind_a_black_hole_gives_way(material, false);
+    }
+}
+
+#[test]
 fn silent_name_server_does_not_delay_exit() {
     if namespaces().is_some() {
         names::silent_name_server_does_not_delay_exit();
