@@ -55,9 +55,14 @@ impl Coalescer {
     }
 
     /// Returns whether an update may be sent now. If not, marks it as pending.
-    pub(crate) fn poll_ready(&mut self, now: Instant) -> bool {
+    fn poll_ready(&mut self, now: Instant) -> bool {
         self.is_pending |= now < self.next;
         now >= self.next
+    }
+
+    /// Marks an update as pending. It may be due already.
+    pub(crate) fn mark_pending(&mut self) {
+        self.is_pending = true;
     }
 
     /// Clears the pending mark, because the update has no recipient now.

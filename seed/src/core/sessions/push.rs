@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use coterie_common::wire::message::{CloseReason, MemberProgress, SessionMessage};
 use coterie_common::{Address, Change, Epoch, Feature, Instant, MemberId, Message, RunId, Wire};
 
-use super::recent_changes::RecentChanges;
+use super::recent_changes::{RecentChanges, unshare_member};
 use super::recent_instances::RecentInstances;
-use super::schedule::Lane;
+use super::schedule::{Audience, Lane};
 use super::{Session, Sessions, pings};
 use crate::core::Counter;
 use crate::core::context::Context;
@@ -68,8 +68,11 @@ impl Sessions {
             }
         }
         let round = pings::interval(self.by_member.len());
+        let subscribed = || self.all.values().filter(|session| session.sent_epoch.is_some());
+        let readers = subscribed().filter(|session| session.reads_services).count();
+        let audience = Audience { sessions: self.all.len(), readers, others: subscribed().count() - readers };
         for (lane, waiting) in lanes {
-            let mut due = self.schedule.take_due(cx.now, lane, waiting, self.all.len(), round);
+            let mut due = self.schedule.take_due(cx.now, lane, waiting, audience, round);
             if matches!(lane, Lane::Urgent) && self.is_large() && !due.is_empty() {
                 // Sessions at the same epoch share an encoding, and those that the last push has not reached come first.
                 due.sort_by_cached_key(|id| self.all[id].sent_epoch);
@@ -149,12 +152,12 @@ impl Sessions {
         }
         for (previous, to) in by_epoch {
             // The changes have been evicted, or precede a snapshot.
-            let Some(changes) = self.recent.since(previous) else {
+            let Some(stored) = self.recent.stored_since(previous) else {
                 self.send_whole_to(cx, registry, presence, &to);
                 continue;
             };
-            self.send_catalog(cx, registry, &to, registry.catalog_since(previous, &changes), Some(previous));
-            let compact = self.recent.compact(&changes);
+            self.send_catalog(cx, registry, &to, registry.catalog_since(previous, &stored), Some(previous));
+            let compact = self.recent.compact(&stored);
             let (mut to_compact, mut to_full) = (Vec::new(), Vec::new());
             for id in to {
                 let session = self.session(id);
@@ -163,18 +166,20 @@ impl Sessions {
                 let is_compact = compact.is_some() && session.accepts_compact_changes();
                 if is_compact { &mut to_compact } else { &mut to_full }.push(id);
             }
-            let compact =
-                SessionMessage::CompactChanges { previous, epoch, changes: compact.unwrap_or_default() };
-            let full = SessionMessage::Changes { previous, epoch, changes };
-            for (to, message) in [(to_compact, compact), (to_full, full)] {
-                if !to.is_empty() {
-                    cx.emit(Effect::Push { to, message: Message::Session(message) });
-                }
+            if let Some(changes) = compact.filter(|_| !to_compact.is_empty()) {
+                let message = Message::Session(SessionMessage::CompactChanges { previous, epoch, changes });
+                cx.emit(Effect::Push { to: to_compact, message });
+            }
+            if !to_full.is_empty() {
+                let changes = stored.iter().map(unshare_member).collect();
+                let message = Message::Session(SessionMessage::Changes { previous, epoch, changes });
+                cx.emit(Effect::Push { to: to_full, message });
             }
         }
     }
 
-    /// Handles the completion of a push, and sends the changes made meanwhile if they are due.
+    /// Handles the completion of a push. The changes made meanwhile wait for the next push of their lane, whose sessions
+    /// share an encoding. A seed that is short of processor time would otherwise encode them for each session.
     pub(crate) fn handle_drained(
         &mut self,
         cx: &mut Context,
@@ -187,8 +192,10 @@ impl Sessions {
         // The session may have closed during the write.
         let Some(session) = self.all.get_mut(&id) else { return };
         session.in_flight = false;
-        if lane_of(session).is_some_and(|lane| self.schedule.poll_ready(cx.now, lane)) {
-            self.push_to(cx, registry, presence, &[id]);
+        match lane_of(session) {
+            Some(Lane::Immediate) => self.push_to(cx, registry, presence, &[id]),
+            Some(lane) => self.schedule.mark_pending(lane),
+            None => {}
         }
     }
 

@@ -141,7 +141,7 @@ impl RecentChanges {
         self.changes.iter().nth_back(self.newer_half.0).map_or(self.floor, |change| change.epoch)
     }
 
-    /// Returns `changes` without the tags that they repeat, or `None` if they repeat none.
+    /// Returns the stored `changes` without the tags that they repeat, or `None` if they repeat none.
     pub(super) fn compact(&self, changes: &[Change]) -> Option<Vec<CompactChange>> {
         self.same_tags.range(changes.first()?.epoch..).next()?;
         let compact = |change: &Change| {
@@ -150,7 +150,7 @@ impl RecentChanges {
             {
                 CompactChange::SameTags { epoch: change.epoch, member: member.id }
             } else {
-                CompactChange::Full(change.clone())
+                CompactChange::Full(unshare_member(change))
             }
         };
         Some(changes.iter().map(compact).collect())
@@ -172,16 +172,21 @@ impl RecentChanges {
 
     /// Returns the changes after `epoch`, or `None` if some of them have been evicted.
     pub(super) fn since(&self, epoch: Epoch) -> Option<Vec<Change>> {
+        Some(self.stored_since(epoch)?.iter().map(unshare_member).collect())
+    }
+
+    /// Like [`Self::since`], but copies no tags. An updated member may therefore have the epoch of an earlier update.
+    pub(super) fn stored_since(&self, epoch: Epoch) -> Option<Vec<Change>> {
         if epoch < self.floor {
             return None;
         }
         let start = self.changes.partition_point(|change| change.epoch <= epoch);
-        Some(self.changes.range(start..).map(unshare_member).collect())
+        Some(self.changes.range(start..).cloned().collect())
     }
 }
 
 /// Restores a change that [`RecentChanges::share_member`] has stored.
-fn unshare_member(change: &Change) -> Change {
+pub(super) fn unshare_member(change: &Change) -> Change {
     let mut change = change.clone();
     if let Event::Updated(member) = &mut change.event
         && member.updated != change.epoch

@@ -51,6 +51,18 @@ impl Lane {
         [Lane::Immediate, Lane::UrgentReader, Lane::Urgent, Lane::Batched, Lane::Rotating];
 }
 
+/// The numbers of sessions from which the pauses follow.
+///
+/// They include the sessions with a push in flight. Otherwise one session that is ready early would end a pause.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Audience {
+    pub(super) sessions: usize,
+    /// The sessions that get pushes and read services.
+    pub(super) readers: usize,
+    /// The other sessions that get pushes.
+    pub(super) others: usize,
+}
+
 /// The timers of all lanes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Schedule {
@@ -67,21 +79,21 @@ pub(super) struct Schedule {
 impl Schedule {
     /// Returns those of the `waiting` sessions of `lane` that are due, and schedules the others.
     ///
-    /// `sessions` is the number of all sessions, and each group has one turn per `round`.
+    /// Each group has one turn per `round`.
     pub(super) fn take_due(
         &mut self,
         now: Instant,
         lane: Lane,
         mut waiting: Vec<SessionId>,
-        sessions: usize,
+        audience: Audience,
         round: Duration,
     ) -> Vec<SessionId> {
-        let paced = if waiting.len() < PACED_RECIPIENTS_MIN { 0 } else { waiting.len() };
+        let paced = |recipients| if recipients < PACED_RECIPIENTS_MIN { 0 } else { recipients };
         let (coalescer, (each, max), recipients) = match lane {
             Lane::Immediate => return waiting,
-            Lane::UrgentReader => (&mut self.urgent_readers, READERS_WAIT, paced),
-            Lane::Urgent => (&mut self.urgent, URGENT_WAIT, paced),
-            Lane::Batched => (&mut self.batched, JOINS_WAIT.get(), sessions),
+            Lane::UrgentReader => (&mut self.urgent_readers, READERS_WAIT, paced(audience.readers)),
+            Lane::Urgent => (&mut self.urgent, URGENT_WAIT, paced(audience.others)),
+            Lane::Batched => (&mut self.batched, JOINS_WAIT.get(), audience.sessions),
             Lane::Rotating => return self.take_turn(now, waiting, round),
         };
         if waiting.is_empty() {
@@ -103,17 +115,14 @@ impl Schedule {
         waiting
     }
 
-    /// Returns whether a single session that enters `lane` is due now. If not, schedules it.
-    pub(super) fn poll_ready(&mut self, now: Instant, lane: Lane) -> bool {
+    /// Records that a session waits in `lane`.
+    pub(super) fn mark_pending(&mut self, lane: Lane) {
         match lane {
-            Lane::Immediate => true,
-            Lane::UrgentReader => self.urgent_readers.poll_ready(now),
-            Lane::Urgent => self.urgent.poll_ready(now),
-            Lane::Batched => self.batched.poll_ready(now),
-            Lane::Rotating => {
-                self.is_turn_pending = true;
-                false
-            }
+            Lane::Immediate => {}
+            Lane::UrgentReader => self.urgent_readers.mark_pending(),
+            Lane::Urgent => self.urgent.mark_pending(),
+            Lane::Batched => self.batched.mark_pending(),
+            Lane::Rotating => self.is_turn_pending = true,
         }
     }
 
