@@ -65,6 +65,10 @@ impl Seed {
         if version > before && index > self.cx.config.printed {
             self.cx.log(EventLine::new("UPGRADED").show("from", before).show("to", version));
         }
+        if version > before {
+            // A member repeats an earlier rejection to its application until it learns of the upgrade.
+            self.sessions.send_cluster_version_to_members(&mut self.cx, &self.registry);
+        }
         let requests = self.leader.seed_changes.close(body);
         self.reply_to_all(requests, &Answer::Recorded { index });
     }

@@ -58,6 +58,14 @@ impl Sessions {
         }
     }
 
+    /// Announces a new cluster version to every member.
+    pub(crate) fn send_cluster_version_to_members(&mut self, cx: &mut Context, registry: &Registry) {
+        let bound = self.all.iter().filter(|(_, session)| session.member.is_some());
+        for id in bound.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.send_cluster_version(cx, registry, id);
+        }
+    }
+
     /// Records the origin of an operator's session.
     pub(crate) fn set_actor(&mut self, id: SessionId, actor: Box<Actor>) {
         self.session(id).actor = Some(actor);
