@@ -123,6 +123,9 @@ fn parameters_select_and_order_instances() {
         let node = read(at, &format!("catalog/node/a?filter=Service=={service}")).json();
         assert_eq!([&services, &node["Services"]].map(|it| it.as_object().unwrap().len()), [count; 2]);
     }
+    let own_check =
+        crate::common::http::get(at, "/v1/health/service/web?filter=Checks.CheckID+matches+ready");
+    assert!(own_check.0 == 400 && own_check.2.contains("matches no CheckID"), "{own_check:?}");
     assert_eq!(read(at, "catalog/service/web?tag=zone=y").column("/Node"), ["c"]);
     assert_eq!(read(at, "catalog/nodes?node-meta=zone:x&near=b").column("/Node"), ["b", "a"]);
     assert_eq!(read(at, "catalog/services?node-meta=zone:z").json(), json!({}));

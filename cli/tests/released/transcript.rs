@@ -87,6 +87,12 @@ fn replay(cluster: &TestCluster, file: &str) {
         // A corrected result: 0.2.0 returned this registration in lower case, and Consul returns it as written.
         let pattern =
             if is_after_capitals { pattern.replace(r#""web""#, r#""WEB""#) } else { pattern.to_owned() };
+        // A corrected result: 0.4.0 found no instance for the ID that Consul gives a numbered check.
+        let pattern = if request.ends_with("CheckID==%22service:web:1%22") {
+            r#"[{"Service":{"ID":"web"}}]"#.to_owned()
+        } else {
+            pattern
+        };
         is_after_capitals = request.contains(r#""name":"WEB""#);
         let pattern: Value = serde_json::from_str(&pattern).unwrap();
         for recipient in recipients.split(',') {

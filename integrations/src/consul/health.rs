@@ -1,14 +1,16 @@
 //! The routes under `/v1/health/`.
 
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use coterie_common::Member;
 use serde::Serialize;
 
 use super::directory::Subject;
 use super::error::ConsulError;
 use super::extractors::Name;
+use super::filter::Filter;
 use super::filter::fields::{CHECK, INSTANCE};
 use super::json::{CRITICAL, CheckJson, NodeJson, NodeServiceJson, PASSING, Renderer, WARNING};
+use super::parameters::{Parameters, Rendered};
 use super::reads::Read;
 use super::selection::{Selection, find_node};
 
@@ -35,7 +37,7 @@ pub(super) async fn service(Name(name): Name, mut read: Read) -> Result<Response
                 checks,
             })
         });
-        parameters.render(&Vec::from_iter(instances.filter(|it| filter.selects(it))))
+        render_selected(renderer, parameters, &name, &filter, instances)
     })
     .await
 }
@@ -47,7 +49,7 @@ pub(super) async fn checks(Name(name): Name, mut read: Read) -> Result<Response,
     read.respond(Subject::Service(name.clone()), |renderer, parameters| {
         let instances = selection.instances(renderer, &name).into_iter();
         let checks = instances.flat_map(|(member, endpoint)| renderer.service_checks(member, endpoint));
-        parameters.render(&Vec::from_iter(checks.filter(|it| filter.selects(it))))
+        render_selected(renderer, parameters, &name, &filter, checks)
     })
     .await
 }
@@ -80,6 +82,23 @@ pub(super) async fn state(Name(status): Name, mut read: Read) -> Result<Response
         parameters.render(&Vec::from_iter(checks.filter(|it| filter.selects(it))))
     })
     .await
+}
+
+/// Renders the `results` about `service` that `filter` selects.
+fn render_selected(
+    renderer: Renderer<'_>,
+    parameters: &Parameters,
+    service: &str,
+    filter: &Filter,
+    results: impl Iterator<Item = impl Serialize>,
+) -> Rendered {
+    let instances = renderer.directory.catalog().endpoints(service).iter();
+    match filter.check_patterns(&instances.map(|it| it.instance.id.as_str())) {
+        Ok(()) => parameters.render(&Vec::from_iter(results.filter(|it| filter.selects(it)))),
+        Err(reason) => {
+            Rendered::Other(ConsulError::bad_request(format!("parameter `filter`: {reason}")).into_response())
+        }
+    }
 }
 
 fn all_checks<'a>(renderer: Renderer<'a>, member: &Member) -> Vec<CheckJson<'a>> {

@@ -182,6 +182,13 @@ impl<'a> Parser<'a> {
             | (test @ Test::IsEmpty, Field::List(_)) => (test, Value::Null),
             _ => return Err(invalid("does not have that operator")),
         };
-        Ok(Comparison { path, test, is_negated, absent: if is_keyed { Value::Null } else { zero } })
+        let is_merged_id = matches!(field, Field::Merged(_)) && path.last().is_some_and(|it| it == "CheckID");
+        Ok(Comparison {
+            path,
+            test,
+            is_negated,
+            is_merged_id,
+            absent: if is_keyed { Value::Null } else { zero },
+        })
     }
 }

@@ -99,3 +99,30 @@ fn filter_is_refused_only_if_no_merged_check_can_match() {
     }
     assert!(Filter::parse("CheckID == ready", &super::fields::OWN_CHECK).is_ok());
 }
+
+#[test]
+fn filter_for_an_own_check_selects_its_instance_or_fails() {
+    let select = |text: &str, ids: &[&str]| {
+        let entry = |id| json!({"Checks": [{"CheckID": "serfHealth"}, {"CheckID": format!("service:{id}")}]});
+        let filter = Filter::parse(text, &INSTANCE).unwrap();
+        filter
+            .check_patterns(&ids.iter().copied())
+            .map(|()| ids.iter().map(entry).filter(|it| filter.selects(it)).count())
+    };
+    for (text, count) in [
+        ("Checks.CheckID == `service:web:2`", 1),
+        ("Checks.CheckID == `service:web:x`", 0),
+        ("Checks.CheckID matches `^service:web:[0-9]+$`", 1),
+        ("`service:web:` in Checks.CheckID", 1),
+        ("Checks.CheckID matches `^service:db`", 0),
+        ("canary in Checks.CheckID", 1),
+        ("Checks.CheckID not matches ready", 2),
+        ("canary in Checks.CheckID and Service.Port == 1", 0),
+    ] {
+        assert_eq!(select(text, &["web", "canary"]), Ok(count), "{text}");
+    }
+    for text in ["Checks.CheckID matches ready", "ready in Checks.CheckID and Checks.Status != critical"] {
+        assert!(select(text, &["web"]).unwrap_err().contains("matches no CheckID"), "{text}");
+        assert_eq!(select(text, &[]), Ok(0), "the service has no instance");
+    }
+}
