@@ -44,9 +44,9 @@ pub(crate) async fn run(seed: AnySeed, mut change: SeedChange) -> Result<(), Fai
 async fn request_change(seed: &AnySeed, change: &SeedChange) -> Result<(), Failure> {
     let target = change.address();
     let is_named = !seed.has_list();
-    let mut attempts = Attempts::default();
-    for name in seed.addresses_for_change()?.iter().filter(|name| is_named || *name != target) {
-        let Some(mut session) = attempts.connect(seed, name).await? else { continue };
+    let names = seed.addresses_for_change()?.into_iter().filter(|name| is_named || *name != target);
+    let mut attempts = Attempts::new(seed, names.collect())?;
+    while let Some(mut session) = attempts.next_session().await {
         session.send(SessionMessage::ChangeSeeds(change.clone()));
         let is_answer = |message| match message {
             SessionMessage::SeedsChanged(answer) => Some(answer),

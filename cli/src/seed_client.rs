@@ -2,6 +2,7 @@
 //! cluster port.
 
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
@@ -15,6 +16,7 @@ use coterie_common::health::problems::ProblemList;
 use coterie_common::health::wording::UNCONFIRMED;
 use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::diagnostics;
+use coterie_common::net::failover::open_first;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::options::parse_target;
 use coterie_common::net::problems::fetch_problems;
@@ -158,9 +160,9 @@ impl AnySeed {
         names: Vec<String>,
         request: impl AsyncFn(Observer) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let mut attempts = Attempts::default();
-        for name in names {
-            let Some(session) = attempts.connect(self, &name).await? else { continue };
+        let mut attempts = Attempts::new(self, names)?;
+        while let Some(session) = attempts.next_session().await {
+            let name = session.name().to_owned();
             match with_notice(&name, request(session)).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => attempts.record(failure),
@@ -233,33 +235,44 @@ impl AnySeed {
     }
 }
 
-/// The errors of a command that tries the seeds in turn.
-#[derive(Default)]
+/// The state of a command that tries the seeds in turn.
 pub(crate) struct Attempts {
-    /// The seed that is being tried.
-    current: String,
-    /// The latest error of each seed, and whether that seed was reached.
-    errors: Vec<(String, bool, Failure)>,
+    /// The seeds that have not been tried yet.
+    seeds: VecDeque<(String, Authenticator)>,
+    /// The error of each other seed, and whether that seed was reached.
+    errors: Vec<(bool, Failure)>,
 }
 
 impl Attempts {
-    /// Opens a session with the seed `name`. If the connection fails, records the error and returns `None`.
-    pub(crate) async fn connect(&mut self, seed: &AnySeed, name: &str) -> Result<Option<Observer>, Failure> {
-        name.clone_into(&mut self.current);
-        self.errors.retain(|(seed, ..)| seed != name);
-        let session = with_notice(name, Observer::open(&seed.auth_for(name)?, name)).await;
-        Ok(session.map_err(|failure| self.errors.push((name.to_owned(), false, failure))).ok())
+    /// Prepares to try the seeds `names` in order.
+    pub(crate) fn new(seed: &AnySeed, names: Vec<String>) -> Result<Self, Failure> {
+        let mut attempts = Attempts { seeds: VecDeque::new(), errors: Vec::new() };
+        for name in names {
+            match seed.auth_for(&name) {
+                Ok(auth) => attempts.seeds.push_back((name, auth)),
+                Err(failure) if attempts.seeds.is_empty() => return Err(failure),
+                // An earlier seed may answer, so the key of this one may not be needed.
+                Err(failure) => attempts.errors.push((false, failure)),
+            }
+        }
+        Ok(attempts)
     }
 
-    /// Records the error of the session that `connect` last opened.
+    /// Opens a session with the next seed that answers. Returns `None` when no seed is left.
+    pub(crate) async fn next_session(&mut self) -> Option<Observer> {
+        let first = self.seeds.front()?.0.clone();
+        with_notice(&first, open_first(&mut self.seeds, |failure| self.errors.push((false, failure)))).await
+    }
+
+    /// Records the error of the session that `next_session` last opened.
     pub(crate) fn record(&mut self, failure: Failure) {
-        self.errors.push((self.current.clone(), true, failure));
+        self.errors.push((true, failure));
     }
 
     /// Returns an error that names each seed with its cause. The seeds that were reached come first, because their
     /// errors say more.
     pub(crate) fn into_error(mut self) -> Option<Failure> {
-        self.errors.sort_by_key(|(_, was_reached, _)| !was_reached);
+        self.errors.sort_by_key(|(was_reached, _)| !was_reached);
         let causes: Vec<String> = self.errors.iter().map(|(.., failure)| failure.to_string()).collect();
         Some(match self.errors.first()? {
             (.., Failure::Usage(_)) => Failure::usage(causes.join("; ")),
@@ -302,9 +315,8 @@ pub(crate) fn unconfirmed_warning(status: &SeedStatus, holders: &str) -> Option<
 
 /// Runs `coterie send`: asks a seed to pass `text` to a peer for broadcast.
 pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
-    let mut attempts = Attempts::default();
-    for name in seed.addresses()? {
-        let Some(mut session) = attempts.connect(&seed, &name).await? else { continue };
+    let mut attempts = Attempts::new(&seed, seed.addresses()?)?;
+    while let Some(mut session) = attempts.next_session().await {
         let via = session.me().to_string();
         let request = SessionMessage::Broadcast { content: text.clone().into(), via };
         let is_result = |message| match message {

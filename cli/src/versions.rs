@@ -157,9 +157,8 @@ async fn request_upgrade(
     cluster: Option<ClusterId>,
     request: SessionMessage,
 ) -> Result<Version, Failure> {
-    let mut attempts = Attempts::default();
-    for name in seed.addresses_for_change()? {
-        let Some(mut session) = attempts.connect(seed, &name).await? else { continue };
+    let mut attempts = Attempts::new(seed, seed.addresses_for_change()?)?;
+    while let Some(mut session) = attempts.next_session().await {
         // The survey may be out of date, and the seed list may name a seed that the survey did not cover.
         let failure = match session.status().await {
             Err(failure) => failure,

@@ -32,13 +32,13 @@ async fn keep_watching(seed: &AnySeed, limit: Option<Duration>) -> Result<(), Fa
     let end = limit.map(|limit| clock.now() + limit);
     let names = seed.addresses()?;
     let mut shown = WatchState::default();
-    let mut attempts = Attempts::default();
     loop {
-        for name in &names {
+        let mut attempts = Attempts::new(seed, names.clone())?;
+        loop {
             if end.is_some_and(|end| clock.now() >= end) && shown.has_view {
                 return Ok(());
             }
-            let Some(mut session) = attempts.connect(seed, name).await? else { continue };
+            let Some(mut session) = attempts.next_session().await else { break };
             let Err(failure) = follow(&mut session, &mut shown, &clock, end).await else { return Ok(()) };
             if shown.has_view && !std::mem::replace(&mut shown.is_interrupted, true) {
                 crate::wait_notice::suppress();

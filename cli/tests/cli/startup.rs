@@ -231,3 +231,15 @@ fn operator_command_names_the_silent_seed_on_a_terminal() {
     let first = BufReader::new(screen).lines().next().unwrap().unwrap();
     assert!(first.contains(&format!("waiting for {seed}")), "{first}");
 }
+
+/// A command that waited for the first seed would close that connection before it asked the second.
+#[test]
+fn operator_command_asks_the_next_seed_while_the_first_is_silent() {
+    let listeners = [(); 2].map(|()| TcpListener::bind((unique_ip(), 0)).unwrap());
+    let seeds = listeners.each_ref().map(|it| it.local_addr().unwrap().to_string()).join(",");
+    let _members = NodeProcess::spawn(command().args(["members", "--seeds", &seeds])).unwrap();
+    let [mut first, _second] = listeners.each_ref().map(|it| it.accept().unwrap().0);
+    first.set_nonblocking(true).unwrap();
+    let end = std::io::copy(&mut first, &mut std::io::sink());
+    assert_eq!(end.map_err(|error| error.kind()), Err(std::io::ErrorKind::WouldBlock));
+}

@@ -82,3 +82,20 @@ fn host_drain_names_what_it_could_not_do() {
     }
     assert_eq!(run_with_keys(&cluster, "members").matches(&"x".repeat(80)).count(), 1);
 }
+
+#[test]
+fn host_drain_fails_while_a_removed_member_may_return() {
+    let mut cluster = TestCluster::form_secure(1, 2);
+    let token = create_token(&cluster, "alice", "--drain --name alice");
+    let (paused, mark) = (cluster.peers()[0], cluster.mark());
+    let (address, drain) = (cluster.address(paused).to_string(), format!("drain --host {}", cluster.ip));
+    cluster.pause(paused);
+    cluster
+        .wait_for("the death", mark, &[0], |_, it| it.event == "DEAD_CONFIRMED" && it.get("dead") == address);
+    let (is_done, text) = run_with(&cluster, &token, &drain);
+    assert!(!is_done && text.contains(&format!("{address}: was removed")), "{text}");
+    cluster.resume(paused);
+    cluster.wait_for("the return", mark, &[paused], |_, it| it.event == "JOINED");
+    let (is_done, text) = run_with(&cluster, &token, &drain);
+    assert!(is_done && text.contains("is out of service, with 2 members"), "{text}");
+}

@@ -31,12 +31,12 @@ pub(crate) struct SeedClient<'a> {
     pub(crate) node: &'a dyn NodeApi,
 }
 
-fn unavailable(seeds: Failover<'_>) -> Problem {
+fn unavailable(seeds: Failover) -> Problem {
     Problem(StatusCode::SERVICE_UNAVAILABLE, seeds.into_error())
 }
 
-impl<'a> SeedClient<'a> {
-    async fn failover(self) -> Failover<'a> {
+impl SeedClient<'_> {
+    async fn failover(self) -> Failover {
         Failover::new(self.auth, self.node.seeds().await)
     }
 
