@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use coterie_common::base::clock::entropy;
-use coterie_common::{Catalog, Change, Epoch, Event, View};
+use coterie_common::{Catalog, Change, Epoch, Event, Timestamp, View};
 
 use crate::cursor::Cursor;
 use crate::steps::{Step, Steps};
@@ -35,6 +35,8 @@ pub struct KnownMembers {
     history_id: u64,
     /// Whether `view` came from the node. A cluster that has never had a member has an empty view at epoch 0.
     is_loaded: bool,
+    /// When an earlier process has saved `view`, if it is such a view. The node then knows no leaders.
+    saved_at: Option<Timestamp>,
     /// The last epoch after which the steps omit members that joined and ended in between.
     skipped_after: Option<Epoch>,
 }
@@ -43,6 +45,7 @@ impl KnownMembers {
     /// Replaces the view and discards the steps, because the changes that led to `view` are unknown.
     pub fn reset(&mut self, view: View, catalog: Arc<Catalog>) {
         self.is_loaded = true;
+        self.saved_at = None;
         self.withheld = None;
         self.catalog = catalog;
         // If the view is unchanged, keep the readers' cursors valid.
@@ -59,6 +62,40 @@ impl KnownMembers {
             is_loaded: true,
             ..KnownMembers::default()
         };
+    }
+
+    /// Supplies the view that an earlier process has saved, unless the node has its own. The next `reset` replaces it.
+    pub fn load_saved(&mut self, view: View, catalog: Arc<Catalog>, saved_at: Timestamp) {
+        if !self.is_loaded {
+            let withheld = self.withheld;
+            self.reset(view, catalog);
+            (self.saved_at, self.withheld) = (Some(saved_at), withheld);
+        }
+    }
+
+    /// Returns whether the view is one that an earlier process has saved.
+    pub fn is_saved(&self) -> bool {
+        self.saved_at.is_some()
+    }
+
+    /// Returns when that process has saved it.
+    pub(crate) fn saved_at(&self) -> Option<Timestamp> {
+        self.saved_at
+    }
+
+    /// Returns whether the node has supplied a view from the seeds.
+    pub(crate) fn has_own_view(&self) -> bool {
+        self.is_loaded && !self.is_saved()
+    }
+
+    /// Returns a copy that has no view in place of a saved one. Hooks and generated files may have seen a later view.
+    #[must_use]
+    pub fn without_saved(&self) -> Self {
+        if self.is_saved() {
+            KnownMembers { withheld: self.withheld, ..KnownMembers::default() }
+        } else {
+            self.clone()
+        }
     }
 
     /// Applies the changes up to `epoch` and records them as one step. `catalog` has the services at that epoch.

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use coterie_common::base::clock::Clock;
+use coterie_common::base::clock::{Clock, wall};
 use coterie_common::net::failover::Failover;
 use coterie_common::net::observer::ANSWER_TIME_MAX;
 use coterie_common::wire::message::{SeedStatus, SessionMessage};
@@ -72,6 +72,9 @@ impl Quorum {
     /// Returns `None` if the node is up to date, and otherwise an upper bound on the time since it was.
     pub(super) async fn stale_for(&self, http: &HttpState) -> Option<Duration> {
         let age = || self.clock.now().since(Instant::from_nanos(self.contact.load(Ordering::Relaxed)));
+        if let Some(saved_at) = http.known.borrow().saved_at() {
+            return Some(wall().since(saved_at));
+        }
         if http.known.borrow().withheld().is_some() {
             return Some(age());
         }
@@ -140,7 +143,10 @@ async fn confirm(http: &HttpState) -> Result<(), String> {
         let read = read.await;
         let Some((cluster, epoch)) = seeds.check(read) else { continue };
         let is_current = |known: &KnownMembers| {
-            known.withheld().is_none() && known.view().cluster() == cluster && known.view().epoch >= epoch
+            known.withheld().is_none()
+                && known.has_own_view()
+                && known.view().cluster() == cluster
+                && known.view().epoch >= epoch
         };
         let mut known = http.known.subscribe();
         let reached = timeout(ANSWER_TIME_MAX, known.wait_for(is_current)).await.is_ok_and(|it| it.is_ok());

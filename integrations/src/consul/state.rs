@@ -76,7 +76,7 @@ impl ConsulState {
     pub(super) fn directory(&self) -> Result<MutexGuard<'_, Directory>, ConsulError> {
         let mut directory = self.lock_directory();
         let (view, catalog) = self.http.view_and_catalog()?;
-        if view.epoch > directory.view().epoch {
+        if view.epoch > directory.view().epoch && !self.http.known.borrow().is_saved() {
             self.quorum.record_contact();
         }
         directory.update(view, catalog);

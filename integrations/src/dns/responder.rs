@@ -303,7 +303,9 @@ impl Responder {
             }
             ["leader", ..] => {
                 let KnownLeaders { announced, unknown } = sources.leaders.borrow().clone();
-                if unknown.iter().any(|election| key(election) == labels[1..]) {
+                if sources.known.borrow().is_saved()
+                    || unknown.iter().any(|election| key(election) == labels[1..])
+                {
                     return ResponseCode::ServFail;
                 }
                 let mut names = sources.leader_names.lock().unwrap_or_else(PoisonError::into_inner);

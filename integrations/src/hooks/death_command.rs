@@ -67,7 +67,7 @@ impl DeathCommand {
         let hook = Hook::new("--on-death", &self.command);
         let mut seen = None;
         loop {
-            let latest = known.borrow_and_update().clone();
+            let latest = known.borrow_and_update().without_saved();
             // Fencing must not wait for the members to rejoin.
             let epoch = latest.withheld().unwrap_or(latest.view().epoch);
             let result = if epoch == Epoch(0) {

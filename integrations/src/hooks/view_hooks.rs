@@ -87,7 +87,7 @@ impl ViewHooks {
             let (mut rewrites, mut writes) = (0, 0);
             let mut is_disk_changed = false;
             loop {
-                let latest = known.borrow_and_update().clone();
+                let latest = known.borrow_and_update().without_saved();
                 let (is_written, has_new_text) = self.write(latest.view(), latest.catalog(), &health);
                 rewrites += u64::from(is_disk_changed && has_new_text);
                 writes += u64::from(has_new_text);

@@ -218,7 +218,7 @@ async fn respond(
     headers: &HeaderMap,
 ) -> Result<Response, Problem> {
     let wait = wait.map(parse_wait).transpose()?;
-    check_cluster_version(shared, &*shared.view()?).await?;
+    check_cluster_version(shared, &*shared.own_view()?).await?;
     let mut receiver = shared.node.leaders();
     let current = scope.cursor(&receiver.borrow().announced);
     // The state that the client has, if this node can tell.
@@ -239,7 +239,7 @@ async fn respond(
     let leaders = receiver.borrow().clone();
     scope.check_known(&leaders)?;
     let leaders = leaders.announced;
-    let view = shared.view()?;
+    let view = shared.own_view()?;
     let newest = scope.cursor(&leaders);
     let tag = [(ETAG, format!("\"{newest}\""))];
     Ok(match scope {

@@ -44,7 +44,7 @@ pub(crate) async fn events(
     let cursor = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     let known = shared.known.subscribe();
     let stream = unfold((known, cursor, permit), |(mut known, cursor, permit)| async move {
-        let is_new = |known: &KnownMembers| known.next_update(cursor).is_some();
+        let is_new = |known: &KnownMembers| !known.is_saved() && known.next_update(cursor).is_some();
         if !is_new(&known.borrow()) {
             known.wait_for(is_new).await.ok()?;
             sleep(SEND_DELAY).await;

@@ -97,7 +97,7 @@ impl Reader {
     async fn next(&mut self) -> Option<EventText> {
         if self.first.is_some() {
             // A client relies on every broadcast after the first event, but no notice covers those before the join.
-            self.known.wait_for(|known| known.is_loaded() || known.withheld().is_some()).await.ok()?;
+            self.known.wait_for(|known| known.has_own_view() || known.withheld().is_some()).await.ok()?;
             return self.first.take();
         }
         let history = self.history.wait_for(|history| history.end() > self.position).await.ok()?;

@@ -152,7 +152,7 @@ pub(crate) fn group_name(path: Result<Path<String>, PathRejection>) -> Result<St
 /// Fetches the groups and the failures from a seed. Fails while this node has no view, because the seeds may then lack
 /// groups too.
 async fn fetch(shared: &HttpState) -> Result<(Vec<GroupSummary>, Failures), Problem> {
-    shared.view()?;
+    shared.own_view()?;
     let (groups, failures, version) = shared.seeds().shard_groups().await?;
     shard_groups_unsupported(version)
         .map_or(Ok((groups, failures)), |detail| Err(Problem(StatusCode::CONFLICT, detail)))
@@ -169,7 +169,7 @@ async fn fetch(shared: &HttpState) -> Result<(Vec<GroupSummary>, Failures), Prob
 )]
 pub(crate) async fn shard_groups(State(shared): State<HttpState>) -> Result<Response, Problem> {
     let (groups, failures) = fetch(&shared).await?;
-    Ok(Json(ShardGroupsJson::new(&groups, &failures, &*shared.view()?)).into_response())
+    Ok(Json(ShardGroupsJson::new(&groups, &failures, &*shared.own_view()?)).into_response())
 }
 
 /// Get a shard group and its candidates
@@ -188,5 +188,5 @@ pub(crate) async fn shard_group(
 ) -> Result<Response, Problem> {
     let name = group_name(name)?;
     let (groups, failures) = fetch(&shared).await?;
-    Ok(Json(ShardGroupJson::new(&name, &groups, &failures, &*shared.view()?)).into_response())
+    Ok(Json(ShardGroupJson::new(&name, &groups, &failures, &*shared.own_view()?)).into_response())
 }

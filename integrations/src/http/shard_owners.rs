@@ -188,13 +188,13 @@ pub(crate) async fn shard_owners(
     if client_etag == Some(etag) {
         return Ok((StatusCode::NOT_MODIFIED, header).into_response());
     }
-    Ok((header, Json(ShardOwnersJson::new(&name, &state, &selected(&state)?, &*shared.view()?)))
+    Ok((header, Json(ShardOwnersJson::new(&name, &state, &selected(&state)?, &*shared.own_view()?)))
         .into_response())
 }
 
 /// Follows `topic`, and waits a limited time for its first state. Fails without a view, or if the cluster is too old.
 async fn subscribe(shared: &HttpState, topic: Topic) -> Result<watch::Receiver<KnownTopic>, Problem> {
-    let version = version_below(shared, &*shared.view()?, topic.kind.version()).await;
+    let version = version_below(shared, &*shared.own_view()?, topic.kind.version()).await;
     if let Some(detail) = version.and_then(shard_groups_unsupported) {
         return Err(Problem(StatusCode::CONFLICT, detail));
     }

@@ -104,6 +104,15 @@ impl HttpState {
         Ok(Arc::clone(self.loaded()?.view()))
     }
 
+    /// Returns the view for a request about leaders or owners. Also fails for a saved view, which comes without them.
+    pub(crate) fn own_view(&self) -> Result<Arc<View>, Problem> {
+        if self.known.borrow().is_saved() {
+            let detail = "this peer has not joined yet, and has saved only the members and services";
+            return Err(Problem(StatusCode::SERVICE_UNAVAILABLE, detail.to_owned()));
+        }
+        self.view()
+    }
+
     /// Returns the view and the services at its epoch. Fails like [`loaded`](Self::loaded).
     pub(crate) fn view_and_catalog(&self) -> Result<(Arc<View>, Arc<Catalog>), Problem> {
         let known = self.loaded()?;
@@ -115,7 +124,7 @@ impl HttpState {
         let local = self.node.local_address().unwrap_or(self.options.local).to_string();
         let checked = check(&self.options.auth, self.options.role, &local, Identity::Any(Wire::Native)).await;
         checked.map_err(|reason| Problem(StatusCode::SERVICE_UNAVAILABLE, reason.to_string()))?;
-        self.view().map(drop)
+        self.own_view().map(drop)
     }
 
     /// Returns the reason why the seeds cannot commit, if a seed's status shows one.

@@ -20,6 +20,7 @@
 //! shard_groups this peer's candidacies and shards              changes topics
 //! scope        the scope under which this member was admitted
 //! rejoin       whether the view is complete enough to serve
+//! saved_view   the view of an earlier process, until the first admission
 //! cut_off      whether the seeds have lost most of the view
 //! tolerance    this peer's pause tolerance, and its last pause
 //! exits        the exits of other members that this peer reports
@@ -53,6 +54,7 @@ mod record_sender;
 mod rejoin;
 mod resend;
 mod routes;
+mod saved_view;
 mod scope;
 mod seeds;
 mod services;
@@ -80,6 +82,7 @@ pub use effect::{
     DialFailure, Effect, Input, LossReason, MissCause, Missed, SeedSlot, ServiceNotes,
 };
 pub use record_sender::{ItemErrors, Outcomes};
+pub use saved_view::SavedView;
 
 use advertisement::OwnAdvertisement;
 use context::Context;
@@ -117,6 +120,8 @@ pub struct Peer {
     /// Until when that stop then waits for the seeds to commit the failures of work, or to send an offered admission.
     report_deadline: Option<Instant>,
     rejoin: Rejoin,
+    /// The view of an earlier process, until the first admission.
+    saved_view: Option<SavedView>,
     cut_off: cut_off::CutOff,
     tolerance: tolerance::Tolerance,
     own_pause: tolerance::OwnPause,
@@ -155,6 +160,7 @@ impl Peer {
             stop_deadline: None,
             report_deadline: None,
             rejoin: Rejoin::default(),
+            saved_view: None,
             cut_off: cut_off::CutOff::default(),
             tolerance: tolerance::Tolerance::new(cx.config.pause_tolerance),
             own_pause: tolerance::OwnPause::default(),

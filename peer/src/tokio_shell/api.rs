@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use coterie_common::access::denials::Denial;
@@ -10,7 +10,9 @@ use coterie_common::health::warnings::Warning;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::state::record::Topic;
 use coterie_common::wire::message::{ClusterId, ExitReport, ExitStatement, MemberChange, Witness};
-use coterie_common::{Address, Catalog, Epoch, EventLine, KnownLeaders, RejectReason, Rejection, Role};
+use coterie_common::{
+    Address, Catalog, Epoch, EventLine, KnownLeaders, RejectReason, Rejection, Role, Timestamp,
+};
 use coterie_integrations::{
     CandidateApi, Integrations, KnownMembers, KnownTopic, MessageHistory, Metric, NodeFuture, Registrations,
     RunningHooks,
@@ -21,10 +23,12 @@ use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::coop::unconstrained;
 
 use super::http_candidates::HttpCandidates;
+use super::last_data::{self, CatalogSender};
 use super::metrics::{metrics, service_metrics};
 use super::node::{Handle, PeerEvent, Topics};
 use super::state_dir::StateDir;
 use super::view_backlog::{ViewEvents, forward_view_events};
+use crate::core::SavedView;
 
 /// Starts `integrations` for a running peer. Call it on the peer's runtime.
 pub fn start_integrations(
@@ -32,22 +36,27 @@ pub fn start_integrations(
     peer: &Handle,
     auth: Authenticator,
 ) -> Result<RunningHooks, Failure> {
-    start_with_registrations(integrations, peer, auth, None, None)
+    start_with_registrations(integrations, peer, auth, None, None, None)
 }
 
-/// Starts `integrations` for a running peer. With a store, programs can register instances over HTTP.
+/// Starts `integrations` for a running peer. With a store, programs can register instances over HTTP. `saved` is
+/// the view of an earlier process, with the time of the save.
 pub(super) fn start_with_registrations(
     integrations: Integrations,
     peer: &Handle,
     auth: Authenticator,
     registrations: Option<Registrations>,
     state_dir: Option<StateDir>,
+    saved: Option<(SavedView, Timestamp)>,
 ) -> Result<RunningHooks, Failure> {
     if integrations.reads_services() {
         peer.services().start_reading();
     }
+    let (served, catalog) = watch::channel(None);
     let api = PeerApi {
         peer: peer.clone(),
+        catalog: if saved.is_some() { catalog } else { peer.services().catalog() },
+        saved: Mutex::new(saved.map(|saved| (saved, served))),
         candidates: HttpCandidates::new(peer.clone(), state_dir),
         registrations,
         runtime: runtime::Handle::current(),
@@ -60,6 +69,10 @@ pub(super) fn start_with_registrations(
 #[derive(Debug)]
 struct PeerApi {
     peer: Handle,
+    /// The catalog that the integrations serve.
+    catalog: watch::Receiver<Option<Arc<Catalog>>>,
+    /// The saved view and the sender of `catalog`, until `follow` takes them.
+    saved: Mutex<Option<((SavedView, Timestamp), CatalogSender)>>,
     candidates: HttpCandidates,
     registrations: Option<Registrations>,
     /// The peer's own runtime.
@@ -71,6 +84,20 @@ struct PeerApi {
 impl coterie_integrations::NodeApi for PeerApi {
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()> {
         let handle = self.peer.clone();
+        if let Some((saved, served)) = self.saved.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            let peer = handle.clone();
+            let reaches_quorum = move || -> NodeFuture<bool> {
+                let peer = peer.clone();
+                Box::pin(async move { peer.status().await.is_some_and(|status| status.reaches_quorum) })
+            };
+            self.runtime.spawn(last_data::serve(
+                saved,
+                reaches_quorum,
+                handle.services().catalog(),
+                served,
+                Arc::clone(&known),
+            ));
+        }
         let (sender, mut batches) = mpsc::channel(1);
         self.runtime.spawn(forward_view_events(self.peer.subscribe(), sender));
         Box::pin(async move {
@@ -100,7 +127,7 @@ impl coterie_integrations::NodeApi for PeerApi {
     }
 
     fn catalog(&self) -> watch::Receiver<Option<Arc<Catalog>>> {
-        self.peer.services().catalog()
+        self.catalog.clone()
     }
 
     fn watch_topic(&self, topic: Topic) -> watch::Receiver<KnownTopic> {
@@ -218,7 +245,9 @@ fn apply_events(known: &mut KnownMembers, events: &mut ViewEvents) -> bool {
         match event {
             PeerEvent::Changed { epoch, catalog: None, .. } => known.withhold(epoch),
             // Only the status names the cluster.
-            PeerEvent::Changed { .. } if known.view().cluster().is_none() => return false,
+            PeerEvent::Changed { .. } if known.view().cluster().is_none() || known.is_saved() => {
+                return false;
+            }
             PeerEvent::Changed { epoch, changes, catalog: Some(catalog), .. } => {
                 known.apply(epoch, &changes, catalog);
             }

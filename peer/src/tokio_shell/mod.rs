@@ -3,7 +3,8 @@
 //! One task (`node`) owns the core. It waits for input or the core's deadline, steps the core, and starts the resulting
 //! effects. It never blocks on the network, the disk or the terminal. `console` reads stdin, `options` parses the
 //! command line, `relocation` follows the host's address, and `api` serves the integrations. `http_candidates` campaigns
-//! for HTTP clients. `witnessed` and `state_dir` let another process prove this one's exit.
+//! for HTTP clients. `witnessed` and `state_dir` let another process prove this one's exit. `last_data` serves the view
+//! that an earlier process has saved there.
 
 #[cfg(feature = "cli")]
 mod api;
@@ -15,6 +16,8 @@ mod console;
 pub mod fuzz;
 #[cfg(feature = "cli")]
 mod http_candidates;
+#[cfg(feature = "cli")]
+mod last_data;
 mod metrics;
 mod node;
 #[cfg(feature = "cli")]

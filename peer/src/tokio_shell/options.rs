@@ -29,7 +29,7 @@ use super::node::{Handle, Options, start_since};
 use super::registrations::{RegistrationArgs, start_registrations};
 use super::relocation::follow_address;
 use super::services::{ChangeArgs, ServiceArgs};
-use super::state_dir::StateDir;
+use super::state_dir::{StateDir, ViewFile};
 use super::tags::{TagList, parse_tag, parse_tag_list};
 use super::wrapped::{WrapArgs, Wrapper, take_command};
 use crate::core::{Config, OverlayKind};
@@ -92,7 +92,8 @@ pub struct PeerArgs {
     /// Keep what this peer needs over a restart in this directory, which it creates and locks
     ///
     /// A peer that starts on it replaces its crashed predecessor without waiting for that peer's lease. The directory also
-    /// holds the registrations, unless --registrations-file is given. Each peer needs its own, on a local file system.
+    /// holds the last view and catalog, which the peer serves if no quorum answers, and the registrations, unless
+    /// --registrations-file is given. Each peer needs its own, on a local file system.
     #[arg(long, value_name = "DIR", env = "COTERIE_STATE_DIR", help_heading = "Membership")]
     state_dir: Option<PathBuf>,
 
@@ -155,6 +156,9 @@ pub struct MemberArgs {
     #[arg(help_heading = "Membership")]
     pause_tolerance: Option<Duration>,
 }
+
+/// How long a peer that has stopped waits for the disk to take its view.
+const LAST_SAVE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Run a peer: a cluster member that gossips with its neighbours and detects their failures
 #[derive(Parser, Debug)]
@@ -224,6 +228,7 @@ impl PeerArgs {
             Some(path) => Some(StateDir::open(path).await?),
             None => None,
         };
+        let view_file = state_dir.as_ref().map(|it| it.view_file(&list.seeds));
         let default_file = state_dir.as_ref().map(StateDir::registrations_file);
         let registrations_file = self.registrations.open(default_file.as_deref(), wrapper.is_some())?;
         let integrations = self.integrations.with_socket(self.socket).prepare(&auth)?;
@@ -250,9 +255,15 @@ impl PeerArgs {
         options.console = wrapper.is_none();
         options.core.messages = self.messages.unwrap_or(if wrapper.is_some() { 0 } else { DEMO_MESSAGES });
         options.core.message_interval = self.message_interval;
+        let saved = view_file.as_ref().and_then(ViewFile::load);
         let (handle, running) = prepared.start()?;
-        if let Some(state_dir) = &state_dir {
+        if let Some((saved, _)) = &saved {
+            handle.resume_from(saved.clone()).await;
+        }
+        let mut saving = None;
+        if let Some((state_dir, view_file)) = state_dir.as_ref().zip(view_file) {
             state_dir.serve(&handle).await;
+            saving = Some(view_file.keep(handle.clone()).await);
         }
         handle.set_change_policy(self.changes.policy(auth.is_secure())).await;
         handle.set_stop_timeout(self.wrap.stop_timeout);
@@ -265,6 +276,7 @@ impl PeerArgs {
             auth,
             Some(registrations.clone()),
             state_dir.clone(),
+            saved,
         )?;
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));
@@ -275,6 +287,9 @@ impl PeerArgs {
         let finish = async {
             registrations.flush().await;
             hooks.finish().await;
+            if let Some(saving) = saving {
+                let _ = tokio::time::timeout(LAST_SAVE_TIME_MAX, saving).await;
+            }
         };
         if let Some(wrapper) = wrapper {
             return wrapper.run(&handle, running, &registrations, state_dir, || checks.stop(), finish).await;

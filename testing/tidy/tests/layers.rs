@@ -6,7 +6,7 @@ use super::sources::{CORES, CRATES, before_tests, code_of, read, relative_path, 
 
 /// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
 /// information as an argument from its parent.
-const LAYERS: [(&str, &[&str]); 38] = [
+const LAYERS: [(&str, &[&str]); 39] = [
     ("peer/src/core/seeds", &["context"]),
     ("peer/src/core/membership", &["context", "resend"]),
     ("peer/src/core/overlay", &["context", "membership"]),
@@ -25,6 +25,7 @@ const LAYERS: [(&str, &[&str]); 38] = [
     ("peer/src/core/scope", &["context"]),
     ("peer/src/core/token", &["context"]),
     ("peer/src/core/rejoin", &["context"]),
+    ("peer/src/core/saved_view", &[]),
     ("peer/src/core/cut_off", &[]),
     ("peer/src/core/exits", &[]),
     ("peer/src/core/tolerance", &["record_sender"]),

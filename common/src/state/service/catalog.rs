@@ -6,7 +6,10 @@ use std::sync::{Arc, OnceLock};
 
 use super::changes::{differing_instances, find_instance};
 use super::member_map::MemberMap;
-use super::{Advertisement, CatalogUpdate, Endpoint, HealthReasons, Service, ServiceInstance};
+use super::{
+    Advertisement, CatalogUpdate, Endpoint, HealthReasons, MemberInstances, Service, ServiceInstance,
+    ServiceUpdate,
+};
 use crate::{Change, Epoch, Event, MemberId, View};
 
 /// One member's instance of a service.
@@ -365,6 +368,20 @@ impl Catalog {
             self.set(member, None);
         }
         self.merge(update, |member| view.get(member).is_some());
+    }
+
+    /// Returns the update that turns an empty catalog into this one.
+    #[doc(hidden)]
+    pub fn to_whole(&self) -> CatalogUpdate {
+        let mut whole = CatalogUpdate::new(self.epoch, Vec::new());
+        for member in self.members.members().collect::<BTreeSet<_>>() {
+            let (advertisement, reasons) = self.advertised_with_reasons(member);
+            // Only a member's own sender needs the sequence number of its advertisement.
+            whole.members.push(Arc::new(ServiceUpdate { member, sequence: 0, advertisement, reasons }));
+            let (sequence, instances) = (self.sequence_of(member), self.registered_by(member).to_vec());
+            whole.instances.push(Arc::new(MemberInstances { member, sequence, instances }));
+        }
+        whole
     }
 
     /// Removes the services of the members that `changes` remove. With [`merge`](Self::merge), it does the work of

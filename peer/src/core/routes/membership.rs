@@ -50,7 +50,8 @@ impl Peer {
     pub(super) fn handle_offer(&mut self, seed: SeedSlot) {
         if self.seeds.handle_offer(seed) && self.membership.is_joining() {
             let view = self.membership.view();
-            self.seeds.fetch_admission(&mut self.cx, seed, (!view.is_empty()).then_some(view.epoch));
+            let epoch = (!view.is_empty()).then_some(view.epoch).or_else(|| self.saved_epoch_for(seed));
+            self.seeds.fetch_admission(&mut self.cx, seed, epoch);
         }
     }
 
@@ -90,6 +91,7 @@ impl Peer {
         let cluster = self.seeds.cluster_of(seed);
         let Some(cluster) = cluster else { panic!("the admitting seed has not named its cluster") };
         self.membership.handle_admission(self.cx.now, cluster, incarnation);
+        self.saved_view = None;
         self.token.handle_admission(&mut self.cx);
         self.adopt_scope(scope);
         self.topics.resubscribe();

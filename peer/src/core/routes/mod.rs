@@ -15,6 +15,7 @@ mod records;
 mod rejoin;
 mod relocation;
 mod rollback;
+mod saved_view;
 mod scope;
 mod seeds;
 mod services;

@@ -88,6 +88,7 @@ impl Peer {
 
     /// Dispatches a session message.
     fn handle_session_message(&mut self, seed: SeedSlot, message: SessionMessage) {
+        let Some(message) = self.advance_saved_view(seed, message) else { return };
         match message {
             SessionMessage::Cluster(Some(id)) => {
                 self.handle_seed_cluster(seed, SeedCluster { id, is_successor: false });

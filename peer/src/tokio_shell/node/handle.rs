@@ -78,6 +78,8 @@ pub struct PeerStatus {
     pub suspicions: usize,
     /// Whether the peer passes its health check.
     pub is_ready: bool,
+    /// Whether a connected seed has a quorum, also before the peer has joined.
+    pub reaches_quorum: bool,
     /// The number of active health warnings.
     pub health_warnings: usize,
     /// The health score, from 1 (healthy) to 8.

@@ -47,6 +47,7 @@ impl Node {
                     held_shards: self.core.held_shards(),
                     counters: self.core.counters().clone(),
                     is_ready: self.core.passes_health_check(),
+                    reaches_quorum: self.core.reaches_quorum(),
                     health_warnings: self.core.health_warnings(),
                     health_score: self.core.health_score(),
                     full_probes: self.core.full_probes(),

@@ -40,12 +40,12 @@ use coterie_common::net::{
 };
 use coterie_common::wire::message::{ClusterId, Credentials, ExitStatement};
 use coterie_common::{Address, EventLine, Instant, MemberId, Role, RunId, Timestamp, View, Wire, majority};
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep_until, timeout};
 
 use super::console;
-use crate::core::{Config, ConnectionId, Effect, Input, Peer, SeedSlot};
+use crate::core::{Config, ConnectionId, Effect, Input, Peer, SavedView, SeedSlot};
 
 pub use campaigns::{CampaignHandle, Elections};
 pub use candidacies::{Candidacies, CandidacyHandle, CandidacyState};
@@ -258,6 +258,8 @@ struct Node {
     gossip: GossipQueue,
     node_events: Queue<NodeEvent>,
     exit_result: Option<Result<(), String>>,
+    /// The receiver of the view that the peer has when it stops.
+    view_at_exit: Option<oneshot::Sender<Option<SavedView>>>,
     observer: Option<StepObserver>,
 }
 
@@ -336,6 +338,7 @@ impl Node {
             gossip: mpsc::unbounded_channel(),
             node_events,
             exit_result: None,
+            view_at_exit: None,
             observer: None,
             options,
         };
@@ -376,6 +379,9 @@ impl Node {
                 tokio::task::yield_now().await;
                 yielded_at = self.clock.now();
             }
+        }
+        if let Some(reply) = self.view_at_exit.take() {
+            let _ = reply.send(self.core.view_to_save());
         }
         self.flush_and_close().await;
         self.denials.end_period().inspect(|line| self.event_log.log(line));

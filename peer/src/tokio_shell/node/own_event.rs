@@ -26,6 +26,15 @@ pub(super) enum OwnEvent {
     SetPolicy(ChangePolicy),
     #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a file"))]
     SetDrainStore(Arc<dyn DrainStore>),
+    /// Supplies the view that an earlier process has saved.
+    #[cfg(feature = "cli")]
+    Resume(Box<crate::core::SavedView>),
+    /// Requests the view to save, now or when the peer has stopped.
+    #[cfg(feature = "cli")]
+    ViewToSave {
+        at_exit: bool,
+        reply: oneshot::Sender<Option<crate::core::SavedView>>,
+    },
 }
 
 /// A snapshot of the peer's own state.

@@ -17,6 +17,8 @@ use super::change_policy::DrainStore;
 use super::change_policy::{ChangePolicy, ChangeSource};
 use super::own_event::{OwnEvent, OwnState};
 use super::{Handle, Node, NodeEvent, PeerEvent};
+#[cfg(feature = "cli")]
+use crate::core::SavedView;
 use crate::core::{Counter, Input};
 
 /// How long a change may take to commit. It matches the seeds' own limit for a request.
@@ -61,6 +63,12 @@ impl Node {
             OwnEvent::Denied(denial) => self.record_denial(denial),
             OwnEvent::SetPolicy(policy) => self.operators.policy = policy,
             OwnEvent::SetDrainStore(store) => self.operators.store = Some(store),
+            #[cfg(feature = "cli")]
+            OwnEvent::Resume(saved) => self.core.resume_from(*saved),
+            #[cfg(feature = "cli")]
+            OwnEvent::ViewToSave { at_exit: true, reply } => self.view_at_exit = Some(reply),
+            #[cfg(feature = "cli")]
+            OwnEvent::ViewToSave { at_exit: false, reply } => drop(reply.send(self.core.view_to_save())),
         }
     }
 
@@ -133,6 +141,27 @@ impl Handle {
     /// Sets the store that keeps an operator's drain over a restart.
     pub(crate) async fn set_drain_store(&self, store: Arc<dyn DrainStore>) {
         let _ = self.node_events.send(NodeEvent::Own(OwnEvent::SetDrainStore(store))).await;
+    }
+
+    /// Lets the first admission consist of the changes since `saved`.
+    pub(crate) async fn resume_from(&self, saved: SavedView) {
+        let _ = self.node_events.send(NodeEvent::Own(OwnEvent::Resume(Box::new(saved)))).await;
+    }
+
+    /// Returns the view and the catalog, unless they are incomplete or the peer has stopped.
+    pub(crate) async fn view_to_save(&self) -> Option<SavedView> {
+        self.request_view(false).await.await.ok()?
+    }
+
+    /// Returns a receiver that gets them when the peer stops.
+    pub(crate) async fn view_at_exit(&self) -> oneshot::Receiver<Option<SavedView>> {
+        self.request_view(true).await
+    }
+
+    async fn request_view(&self, at_exit: bool) -> oneshot::Receiver<Option<SavedView>> {
+        let (reply, view) = oneshot::channel();
+        let _ = self.node_events.send(NodeEvent::Own(OwnEvent::ViewToSave { at_exit, reply })).await;
+        view
     }
 
     /// Sets which changes the peer accepts on its cluster port.

@@ -1,10 +1,11 @@
-//! The directory of `--state-dir`, in which a peer leaves its exit statement for its successor.
+//! The directory of `--state-dir`, in which a peer leaves its exit statement and its view for its successor.
 //!
 //! A peer holds an exclusive lock on `peer.lock` until its process ends. A successor that gets this lock therefore knows
 //! that the peer has ended. It reports that as soon as no client of that peer can still be working.
 
 mod kernel;
 pub(super) mod record;
+mod view_file;
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
@@ -13,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::Failure;
 use coterie_common::wire::message::{ExitReport, ExitStatement, Witness};
 use coterie_supervision::child::is_gone;
@@ -22,10 +24,12 @@ use tokio::time::{sleep, timeout};
 use super::node::Handle;
 use kernel::{name_file, name_lock};
 use record::{HEADER, Record};
+pub(super) use view_file::ViewFile;
 
 const LOCK_FILE: &str = "peer.lock";
 const COMMAND_LOCK_FILE: &str = "command.lock";
 const REGISTRATIONS_FILE: &str = "registrations.json";
+const VIEW_FILE: &str = "view.bin";
 
 /// How long a starting peer waits for a killed predecessor to end, and then for its command.
 const ENDING_TIME_MAX: Duration = Duration::from_secs(1);
@@ -158,6 +162,11 @@ impl StateDir {
     /// Returns the default of `--registrations-file`.
     pub(super) fn registrations_file(&self) -> PathBuf {
         self.0.path.join(REGISTRATIONS_FILE)
+    }
+
+    /// Returns the file for the view of a peer that starts with these `seeds`.
+    pub(super) fn view_file(&self, seeds: &[SeedEntry]) -> ViewFile {
+        ViewFile::new(self.0.path.join(VIEW_FILE), seeds)
     }
 
     /// Reports the predecessors' exits through `peer`, and keeps that peer's own statement in the directory.

@@ -98,6 +98,8 @@ impl Plan {
             broadcasts::add(rng_seed, &mut plan.swarm, &mut plan.faults);
             resubmissions::prepend(rng_seed, &mut plan.swarm, &mut plan.faults);
             plan.swarm.pause_tolerances = tolerances::generate(&plan);
+            plan.swarm.saves_views =
+                ChaCha8Rng::seed_from_u64(rng_seed.rotate_left(32) ^ 113).random_bool(0.5);
             plan.faults.extend(sites::generate(&plan));
             let crashes = exits::generate(&mut plan);
             plan.faults.extend(crashes);

@@ -170,6 +170,9 @@ pub struct Swarm {
     /// The witness of each peer that has one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub witnesses: BTreeMap<usize, WitnessPlan>,
+    /// Whether a peer that starts gets the last complete view of an earlier process, as from `--state-dir`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub saves_views: bool,
 }
 
 /// The knob multipliers that make 30 sessions behave like 10,000, and make seeds keep only a few changes.
@@ -229,6 +232,7 @@ impl Swarm {
             teams: Vec::new(),
             pause_tolerances: BTreeMap::new(),
             witnesses: BTreeMap::new(),
+            saves_views: false,
         };
         // Sampled last, so that the plans that tests name by RNG seed do not change.
         let [copy, mistake, set_tags] = SAMPLED_LAST;
@@ -284,6 +288,7 @@ impl Swarm {
             teams: Vec::new(),
             pause_tolerances: BTreeMap::new(),
             witnesses: BTreeMap::new(),
+            saves_views: false,
         }
     }
 }

@@ -99,6 +99,8 @@ pub struct Simulation {
     applications: Applications,
     workers: Workers,
     statements: Statements,
+    /// The last complete view of each peer that has ended, if the plan saves views.
+    saved_views: BTreeMap<usize, coterie_peer::core::SavedView>,
     checker: Checker,
     tally: RunTally,
     phase: RunPhase,
@@ -128,6 +130,7 @@ impl Simulation {
             applications: Applications::default(),
             workers: Workers::default(),
             statements: Statements::default(),
+            saved_views: BTreeMap::new(),
             checker,
             tally: RunTally::default(),
             phase: RunPhase::Chaos,

@@ -60,7 +60,10 @@ impl Simulation {
         let wrong_unit = self.plan.injected_bug == Some(InjectedBug::ClockTooFast) && index == 0;
         let drift = if wrong_unit { 999_000_000 } else { drift };
         let host = Host::Peer(index);
-        let core = Peer::new(host.address(), config, rng_seed);
+        let mut core = Peer::new(host.address(), config, rng_seed);
+        if let Some(saved) = self.saved_views.get(&index) {
+            core.resume_from(saved.clone());
+        }
         let was_powered_off = self.peers[index].is_powered_off;
         self.peers[index].begin(self.now, core, drift);
         if was_powered_off {
