@@ -69,8 +69,8 @@ spec:
             timeoutSeconds: 5
           # There is no CPU limit, because the seeds remove a peer that is throttled for too long.
           resources:
-            # The memory covers 5,000 members with broadcasts and churn; see docs/reference/sizing.md.
-            requests: {cpu: 50m, memory: 100Mi}
+            # This covers 1,000 members without broadcasts. See docs/reference/sizing.md for more.
+            requests: {cpu: 10m, memory: 32Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -66,8 +66,8 @@ spec:
             httpGet: {path: /health, port: peer-monitor}
             timeoutSeconds: 5
           resources:
-            # The memory covers 5,000 members with broadcasts and churn; see docs/reference/sizing.md.
-            requests: {cpu: 50m, memory: 100Mi}
+            # This covers 1,000 members without broadcasts. See docs/reference/sizing.md for more.
+            requests: {cpu: 10m, memory: 32Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -150,8 +150,8 @@ spec:
             httpGet: {path: /health, port: peer-monitor}
             timeoutSeconds: 5
           resources:
-            # The memory covers 5,000 members with broadcasts and churn; see docs/reference/sizing.md.
-            requests: {cpu: 50m, memory: 100Mi}
+            # This covers 1,000 members without broadcasts. See docs/reference/sizing.md for more.
+            requests: {cpu: 10m, memory: 32Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
