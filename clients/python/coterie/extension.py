@@ -505,7 +505,9 @@ class Extension:
             session.state_reading(self._reads_services or self.hold.is_holding)
             if time.monotonic() >= session.next_ping_at():
                 session.ping(self.wants_lease and not self.is_leaving)
-            deadlines.append(session.next_ping_at())
+            if session.poll_stalled():
+                session.close()
+            deadlines += [session.next_ping_at(), session.resume_due_at]
         if self.lease.until and not self.lease.remaining():
             self.elections.interrupt("lease_lapsed")
             self.candidacies.interrupt("lease_lapsed")

@@ -41,6 +41,9 @@ MESSAGE_BYTES_MAX = 64 << 20
 
 PINGS_PER_TIMEOUT = 3
 
+RESUME_WAIT_MIN = 0.1
+"""The shortest time, in seconds, for which a member with a lease waits for a seed's first byte after its own pause."""
+
 DEFAULT_TIMEOUT = PINGS_PER_TIMEOUT * PING_INTERVAL
 """The session timeout of seeds that have the default failure timeout, in seconds."""
 
@@ -77,6 +80,11 @@ class PushSession(session.Session):
         self._pings: deque[Deadline] = deque()
         self._received_at_pong = 0
         """The bytes that had arrived at the latest `PONG`."""
+        self._round_trip = math.inf
+        """The shortest time in which the seed has answered a ping."""
+        self._received_at_resume = 0
+        self.resume_due_at = math.inf
+        """When the seed must have sent something after this member's pause."""
         self._requested_at: dict[str, float] = {}
         """When the latest signed request of each type was sent."""
         self._changes_request = 0, -math.inf
@@ -201,7 +209,21 @@ class PushSession(session.Session):
         received = self.connection.traffic().received - self._received_at_pong
         return received if received >= TRANSFER_BYTES_MIN else 0
 
+    def poll_stalled(self) -> bool:
+        """Returns whether the seed has stayed silent after this member's pause, so that a new connection is faster.
+
+        A paused virtual machine acknowledges nothing. The seed's kernel then holds the next grant until its next
+        retransmission, which may be seconds away.
+        """
+        if time.monotonic() < self.resume_due_at:
+            return False
+        self.resume_due_at = math.inf
+        return self.connection.traffic().received == self._received_at_resume
+
     def ping(self, wants_lease: bool) -> None:
+        if self.lease_time and time.monotonic() > self.next_ping_at() + self.timeout:
+            self._received_at_resume = self.connection.traffic().received
+            self.resume_due_at = time.monotonic() + max(RESUME_WAIT_MIN, 2 * self._round_trip)
         self.pinged_at = time.monotonic()
         self._pings.append(Deadline(self.connection.traffic))
         self.connection.say(
@@ -211,6 +233,7 @@ class PushSession(session.Session):
     def on_pong(self) -> float:
         """Records a `PONG` and returns when its ping was sent. A seed answers pings in order."""
         self.alive_at = self._pings.popleft().started_at if self._pings else self.pinged_at
+        self._round_trip = min(self._round_trip, time.monotonic() - self.alive_at)
         if self.downloaded():
             self.transferred_at = time.monotonic()
         self._received_at_pong = self.connection.traffic().received

@@ -115,6 +115,16 @@ class SessionTest(SlowTest):
             self.assertEqual((self.net.streams[0].is_closed, self.net.requests["CLOSE"]), (True, 1))
 
     @on_slow_network(7)
+    async def test_resumed_member_with_a_lease_replaces_only_a_silent_session(self):
+        self.seeds.logs["a"].has_leases, self.net.down.delay = True, 0.15
+        async with await coterie.aio.join(OWN_ADDRESS, seeds=map(seed_address, "123"), leases=True):
+            await asyncio.sleep(2)
+            self.play("deafen 1")
+            asyncio.get_running_loop()._selector.now += 4
+            await asyncio.sleep(0.5)
+            self.assertEqual(sorted(stream.is_closed for stream in self.net.streams[:3]), [False, False, True])
+
+    @on_slow_network(7)
     async def test_timeout_of_the_caller_ends_a_download(self):
         self.fill()
         self.net.down.rate, started_at = 4_000, time.monotonic()

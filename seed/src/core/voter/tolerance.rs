@@ -58,8 +58,12 @@ impl SilentMembers {
     }
 
     /// Records that the host of `member` has closed a session, as it does for a process that has exited.
+    ///
+    /// A marked member was silent before that. It may have timed the session out, and a slow path can lose its `Close`.
     pub(crate) fn record_hang_up(&mut self, now: Instant, member: MemberId) {
-        self.hang_ups.insert(member, now);
+        if !self.marked.contains_key(&member) {
+            self.hang_ups.insert(member, now);
+        }
     }
 
     /// Records a message from `member`. Returns whether the member is marked and the message may trigger a probe.
@@ -151,10 +155,19 @@ mod tests {
 
     #[test]
     fn closed_session_explains_an_absence_until_the_next_message() {
-        let mut members = marked();
+        let mut members = SilentMembers::default();
         members.record_hang_up(at(0), member());
         assert!(!tolerates(&members, Cause::Absent, silent(2_000)));
+        members.marked = marked().marked;
+        assert!(!tolerates(&members, Cause::Absent, silent(2_000)));
         let _ = members.record_message(at(100), member());
+        assert!(tolerates(&members, Cause::Absent, silent(2_000)));
+    }
+
+    #[test]
+    fn session_that_closes_after_the_mark_does_not_end_the_tolerance() {
+        let mut members = marked();
+        members.record_hang_up(at(1_500), member());
         assert!(tolerates(&members, Cause::Absent, silent(2_000)));
     }
 
