@@ -507,6 +507,7 @@ class Extension:
                 session.ping(self.wants_lease and not self.is_leaving)
             if session.poll_stalled():
                 session.close()
+                session.connection.abort()
             deadlines += [session.next_ping_at(), session.resume_due_at]
         if self.lease.until and not self.lease.remaining():
             self.elections.interrupt("lease_lapsed")

@@ -284,6 +284,11 @@ class Connection:
             # asyncio keeps the socket until its buffer is sent, which never happens on a dead connection.
             self._loop.call_later(CLOSE_TIMEOUT, self._abort)
 
+    def abort(self) -> None:
+        """Closes at once. `close` lets TLS wait for the other end's last message."""
+        self.close()
+        self._abort()
+
     def _abort(self) -> None:
         # Some Python versions raise an error if a transport is aborted after it has released its socket.
         if self._socket is not None and self._socket.fileno() != -1:

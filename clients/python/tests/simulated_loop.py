@@ -49,6 +49,9 @@ class Connection:
         self.is_closed = True
         self.inbound.put_nowait(None)
 
+    def abort(self):
+        self.close()
+
     async def end(self):
         pass
 
