@@ -9,6 +9,7 @@
 mod addresses;
 mod changes;
 mod compose;
+mod cpu_quota;
 mod disks;
 mod hosts;
 mod large_packets;
