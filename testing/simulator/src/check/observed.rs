@@ -117,6 +117,8 @@ pub enum Observed<'a> {
     Revoking { member: MemberId, run_id: RunId },
     /// A process started.
     Started { host: Host },
+    /// A peer that has just started has the view and the catalog of an earlier process.
+    HasSavedView { peer: Address },
     /// A node starts a probe that opens this number of connections.
     Probing { by: Host, connections: usize },
     /// A seed's probe has ended.

@@ -4,7 +4,8 @@
 //! A scoped member lacks only what its scope does not allow, and what does not fit within its quotas in the end.
 //!
 //! After the seeds have returned to older copies, later changes can make a peer's view and services equal to theirs before
-//! it detects that. Its catalog may then name another epoch of its last change, until the next one.
+//! it detects that. Its catalog may then name another epoch of its last change, until the next one. The same
+//! applies to a peer that starts with a saved view.
 //!
 //! A program that does not support services has an empty catalog, and one without registered instances has what an
 //! advertisement can express of them. `agreement` compares the seeds' registries.
@@ -33,7 +34,7 @@ pub(super) struct Catalogs {
     installed: BTreeMap<Address, Version>,
     /// The highest version of the program that each host runs.
     running: BTreeMap<Address, Version>,
-    /// After a restore, the peers that have since started or shown the log's catalog with its epoch.
+    /// After a restore, the peers that have since started without a saved view, or shown the log's catalog with its epoch.
     exact_since_restore: Option<BTreeSet<Address>>,
     scoped: ScopedMembers,
 }
@@ -186,6 +187,9 @@ impl Invariant for Catalogs {
                 self.exact_since_restore.iter_mut().for_each(|exact| _ = exact.insert(host.address()));
                 self.registered.remove(&host.address());
                 self.running.extend(self.installed.get_key_value(&host.address()));
+            }
+            Observed::HasSavedView { peer } => {
+                self.exact_since_restore.iter_mut().for_each(|exact| _ = exact.remove(&peer));
             }
             _ => {}
         }

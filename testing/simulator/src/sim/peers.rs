@@ -71,6 +71,9 @@ impl Simulation {
         }
         self.checker.truth_mut().set_current(host.address());
         self.observe(&Observed::Started { host });
+        if self.saved_views.contains_key(&index) {
+            self.observe(&Observed::HasSavedView { peer: host.address() });
+        }
         let start = self.peers[index].start;
         self.step_peer(index, start, Input::Start);
         self.report_predecessors(index);

@@ -18,6 +18,19 @@ fn run_pinned(name: &str) -> RunReport {
         .unwrap_or_else(|violation| panic!("{violation}; to reproduce: cargo sim --plan {}", path.display()))
 }
 
+/// Runs a plan whose outcome depends on timing with 25 RNG seeds. All must pass, and one must reach `mark`.
+fn assert_some_timing_reaches(name: &str, mark: &str) {
+    let mut plan = file::read(&plan_path(name)).unwrap();
+    let mut hits = 0;
+    for _ in 0..25 {
+        let report =
+            run(&plan, None).unwrap_or_else(|violation| panic!("RNG seed {}: {violation}", plan.rng_seed));
+        hits += report.marks.get(mark);
+        plan.rng_seed += 1;
+    }
+    assert!(hits > 0, "{name} no longer reaches {mark}");
+}
+
 fn assert_passes_with_reset(name: &str) {
     assert!(run_pinned(name).marks.get("epoch_resets") > 0, "the restore of {name} loses no change");
 }
@@ -130,15 +143,14 @@ fn joiner_stays_with_recovered_cluster() {
 /// others are no majority of its list, so the peer keeps retrying. It must not become a member again.
 #[test]
 fn revoked_peer_without_most_of_its_seeds_stays_out() {
-    assert_eq!(run_pinned("revoked_peer_without_most_of_its_seeds").marks.get("revoked_peers_stopped"), 1);
+    assert_some_timing_reaches("revoked_peer_without_most_of_its_seeds", "revoked_peers_stopped");
 }
 
 /// A peer is declared dead, and a member that shares its reusable token is then revoked. Only one of the three seeds that
 /// the peer knows is left, so the peer keeps retrying. The operator stops it, although it was not revoked itself.
 #[test]
 fn peer_with_shared_revoked_token_and_without_most_of_its_seeds_stays_out() {
-    let marks = run_pinned("shared_revoked_token_without_most_seeds").marks;
-    assert!(marks.get("peers_stopped_for_shared_token") > 0, "the plan no longer leaves such a peer out");
+    assert_some_timing_reaches("shared_revoked_token_without_most_seeds", "peers_stopped_for_shared_token");
 }
 
 /// A new process gets the member ID that its address had before the restore, and the others still hold a broadcast of
