@@ -15,7 +15,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::Notice;
 use super::store::Store;
-use super::transfer::{LAG_MAX, Leadership};
+use super::transfer::Leadership;
 
 /// The interval between checks, unless two heartbeats take longer. The value is not measured.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -48,9 +48,8 @@ pub(super) async fn run(
         }
         // Such a leader has nothing to commit, because the requests or the votes are stuck on the cores' connections.
         // A follower that is catching up casts no votes either, but could not take over.
-        let is_cut_off = reaches_quorum == Some(false)
-            && leadership.has_quorum()
-            && leadership.transfer_target(LAG_MAX).is_some();
+        let is_cut_off =
+            reaches_quorum == Some(false) && leadership.has_quorum() && leadership.has_ready_successor();
         if decisions.check(clock.now(), is_cut_off.then_some(0), None) {
             step_down(&leadership, "only the leader's heartbeats get through to the other seeds").await;
         }

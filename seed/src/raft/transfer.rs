@@ -116,6 +116,12 @@ impl Leadership {
             timeout(TRANSFER_TIMEOUT + 3 * self.links.round_trip(SeedId(transfer_target)), transferred).await;
     }
 
+    /// Returns whether another voter both answers and has caught up. A dead one does not lag while nothing is committed.
+    pub(super) fn has_ready_successor(&self) -> bool {
+        let target = self.transfer_target(LAG_MAX);
+        target.is_some_and(|seed| self.links.has_answered(SeedId(seed), self.links.options.election.1))
+    }
+
     /// Picks a voter that answers and has caught up, and among those the closest to a quorum. A learner cannot be
     /// elected, and a seed that is losing its vote would have to step down again.
     pub(super) fn transfer_target(&self, lag_max: u64) -> Option<u64> {
