@@ -35,8 +35,8 @@ pub struct KnownMembers {
     history_id: u64,
     /// Whether `view` came from the node. A cluster that has never had a member has an empty view at epoch 0.
     is_loaded: bool,
-    /// When an earlier process has saved `view`, if it is such a view. The node then knows no leaders.
-    saved_at: Option<Timestamp>,
+    /// When `view` was last current, if an earlier process has saved it. The node then knows no leaders.
+    saved_current_at: Option<Timestamp>,
     /// The last epoch after which the steps omit members that joined and ended in between.
     skipped_after: Option<Epoch>,
 }
@@ -45,7 +45,7 @@ impl KnownMembers {
     /// Replaces the view and discards the steps, because the changes that led to `view` are unknown.
     pub fn reset(&mut self, view: View, catalog: Arc<Catalog>) {
         self.is_loaded = true;
-        self.saved_at = None;
+        self.saved_current_at = None;
         self.withheld = None;
         self.catalog = catalog;
         // If the view is unchanged, keep the readers' cursors valid.
@@ -65,22 +65,22 @@ impl KnownMembers {
     }
 
     /// Supplies the view that an earlier process has saved, unless the node has its own. The next `reset` replaces it.
-    pub fn load_saved(&mut self, view: View, catalog: Arc<Catalog>, saved_at: Timestamp) {
+    pub fn load_saved(&mut self, view: View, catalog: Arc<Catalog>, current_at: Timestamp) {
         if !self.is_loaded {
             let withheld = self.withheld;
             self.reset(view, catalog);
-            (self.saved_at, self.withheld) = (Some(saved_at), withheld);
+            (self.saved_current_at, self.withheld) = (Some(current_at), withheld);
         }
     }
 
     /// Returns whether the view is one that an earlier process has saved.
     pub fn is_saved(&self) -> bool {
-        self.saved_at.is_some()
+        self.saved_current_at.is_some()
     }
 
-    /// Returns when that process has saved it.
-    pub(crate) fn saved_at(&self) -> Option<Timestamp> {
-        self.saved_at
+    /// Returns when such a view was last current.
+    pub(crate) fn saved_current_at(&self) -> Option<Timestamp> {
+        self.saved_current_at
     }
 
     /// Returns whether the node has supplied a view from the seeds.

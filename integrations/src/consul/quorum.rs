@@ -72,8 +72,8 @@ impl Quorum {
     /// Returns `None` if the node is up to date, and otherwise an upper bound on the time since it was.
     pub(super) async fn stale_for(&self, http: &HttpState) -> Option<Duration> {
         let age = || self.clock.now().since(Instant::from_nanos(self.contact.load(Ordering::Relaxed)));
-        if let Some(saved_at) = http.known.borrow().saved_at() {
-            return Some(wall().since(saved_at));
+        if let Some(current_at) = http.known.borrow().saved_current_at() {
+            return Some(wall().since(current_at));
         }
         if http.known.borrow().withheld().is_some() {
             return Some(age());

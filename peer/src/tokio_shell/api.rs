@@ -10,9 +10,7 @@ use coterie_common::health::warnings::Warning;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::state::record::Topic;
 use coterie_common::wire::message::{ClusterId, ExitReport, ExitStatement, MemberChange, Witness};
-use coterie_common::{
-    Address, Catalog, Epoch, EventLine, KnownLeaders, RejectReason, Rejection, Role, Timestamp,
-};
+use coterie_common::{Address, Catalog, Epoch, EventLine, KnownLeaders, RejectReason, Rejection, Role};
 use coterie_integrations::{
     CandidateApi, Integrations, KnownMembers, KnownTopic, MessageHistory, Metric, NodeFuture, Registrations,
     RunningHooks,
@@ -23,7 +21,7 @@ use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::coop::unconstrained;
 
 use super::http_candidates::HttpCandidates;
-use super::last_data::{self, CatalogSender};
+use super::last_data::{self, CatalogSender, SaveTimes};
 use super::metrics::{metrics, service_metrics};
 use super::node::{Handle, PeerEvent, Topics};
 use super::state_dir::StateDir;
@@ -40,14 +38,14 @@ pub fn start_integrations(
 }
 
 /// Starts `integrations` for a running peer. With a store, programs can register instances over HTTP. `saved` is
-/// the view of an earlier process, with the time of the save.
+/// the view of an earlier process, with its times.
 pub(super) fn start_with_registrations(
     integrations: Integrations,
     peer: &Handle,
     auth: Authenticator,
     registrations: Option<Registrations>,
     state_dir: Option<StateDir>,
-    saved: Option<(SavedView, Timestamp)>,
+    saved: Option<(SavedView, SaveTimes)>,
 ) -> Result<RunningHooks, Failure> {
     if integrations.reads_services() {
         peer.services().start_reading();
@@ -72,7 +70,7 @@ struct PeerApi {
     /// The catalog that the integrations serve.
     catalog: watch::Receiver<Option<Arc<Catalog>>>,
     /// The saved view and the sender of `catalog`, until `follow` takes them.
-    saved: Mutex<Option<((SavedView, Timestamp), CatalogSender)>>,
+    saved: Mutex<Option<((SavedView, SaveTimes), CatalogSender)>>,
     candidates: HttpCandidates,
     registrations: Option<Registrations>,
     /// The peer's own runtime.

@@ -17,6 +17,14 @@ const JOIN_WAIT: Duration = Duration::from_secs(5);
 /// The age at which the saved data is no longer served. It lists the instances that have died since it was saved.
 const AGE_MAX: Duration = Duration::from_secs(3_600);
 
+/// The times of a saved view.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SaveTimes {
+    pub(super) saved_at: Timestamp,
+    /// When the saving peer last reached a quorum. That may be long before the save.
+    pub(super) current_at: Timestamp,
+}
+
 pub(super) type CatalogSender = watch::Sender<Option<Arc<Catalog>>>;
 type CatalogReceiver = watch::Receiver<Option<Arc<Catalog>>>;
 
@@ -25,7 +33,7 @@ type CatalogReceiver = watch::Receiver<Option<Arc<Catalog>>>;
 ///
 /// While a quorum answers, a client can get current data from another node, and the saved view may be of another cluster.
 pub(super) async fn serve(
-    (saved, saved_at): (SavedView, Timestamp),
+    (saved, SaveTimes { saved_at, current_at }): (SavedView, SaveTimes),
     reaches_quorum: impl Fn() -> NodeFuture<bool>,
     mut own: CatalogReceiver,
     served: CatalogSender,
@@ -55,7 +63,8 @@ pub(super) async fn serve(
                 "no seed with a quorum answers, so this peer serves the members and services that it saved {age} ago"
             );
             served.send_replace(Some(Arc::clone(&catalog)));
-            known.send_modify(|known| known.load_saved(view.with_cluster(Some(cluster)), catalog, saved_at));
+            known
+                .send_modify(|known| known.load_saved(view.with_cluster(Some(cluster)), catalog, current_at));
             if !joins_within(rest).await {
                 tracing::warn!(
                     "this peer no longer serves its saved members and services, because they are an hour old"
@@ -94,7 +103,8 @@ mod tests {
         let known = Arc::new(watch::Sender::new(KnownMembers::default()));
         let saved_at = Timestamp::from_micros(wall().as_micros() - age * 1_000_000);
         let reaches_quorum = move || -> NodeFuture<bool> { Box::pin(async move { has_quorum }) };
-        tokio::spawn(serve((saved, saved_at), reaches_quorum, own.subscribe(), served, Arc::clone(&known)));
+        let times = SaveTimes { saved_at, current_at: Timestamp::from_micros(0) };
+        tokio::spawn(serve((saved, times), reaches_quorum, own.subscribe(), served, Arc::clone(&known)));
         let joined = Arc::clone(&known);
         tokio::spawn(async move {
             sleep(Duration::from_secs(joins_at)).await;

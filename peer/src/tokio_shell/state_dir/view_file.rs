@@ -16,9 +16,10 @@ use coterie_common::wire::codec::{digest, from_trusted_bytes, to_bytes};
 use coterie_common::wire::message::{ClusterId, Roster};
 use coterie_common::{Backoff, CatalogUpdate, Timestamp};
 use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::sleep;
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::core::SavedView;
+use crate::tokio_shell::last_data::SaveTimes;
 use crate::tokio_shell::node::Handle;
 
 const HEADER: &[u8] = b"coterie peer view 1\n";
@@ -26,26 +27,31 @@ const HEADER: &[u8] = b"coterie peer view 1\n";
 /// The first and the longest pause between two saves. The first ones are short, because a new cluster is still growing.
 const SAVE_INTERVAL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
 
+/// How often a peer records that it reaches a quorum. Its saved view may appear older by that much.
+const CONTACT_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The size above which a file cannot be a view. It is several times that of the largest view and catalog.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// The time of the save, the seeds that the peer knew, the cluster, the view, the advertisements and the instances.
-type Contents = (Timestamp, Vec<String>, ClusterId, Roster, CatalogUpdate, Vec<Arc<MemberInstances>>);
+/// The [`SaveTimes`], the seeds that the peer knew, the cluster, the view, the advertisements and the instances.
+type Contents = ([Timestamp; 2], Vec<String>, ClusterId, Roster, CatalogUpdate, Vec<Arc<MemberInstances>>);
 
 /// The place of the file, and the seeds that this peer was started with.
 #[derive(Clone, Debug)]
 pub(in crate::tokio_shell) struct ViewFile {
     path: PathBuf,
     seeds: Vec<String>,
+    /// When this peer last reached a quorum, or else when it started.
+    current_at: Timestamp,
 }
 
 impl ViewFile {
     pub(super) fn new(path: PathBuf, seeds: &[SeedEntry]) -> Self {
-        ViewFile { path, seeds: seeds.iter().map(ToString::to_string).collect() }
+        ViewFile { path, seeds: seeds.iter().map(ToString::to_string).collect(), current_at: wall() }
     }
 
-    /// Returns the saved view and the time of the save. Warns if the file exists and cannot be used.
-    pub(in crate::tokio_shell) fn load(&self) -> Option<(SavedView, Timestamp)> {
+    /// Returns the saved view and its times. Warns if the file exists and cannot be used.
+    pub(in crate::tokio_shell) fn load(&self) -> Option<(SavedView, SaveTimes)> {
         let loaded = match read(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             bytes => {
@@ -57,17 +63,18 @@ impl ViewFile {
             .ok()
     }
 
-    fn decode(&self, bytes: &[u8]) -> Result<(SavedView, Timestamp), String> {
+    fn decode(&self, bytes: &[u8]) -> Result<(SavedView, SaveTimes), String> {
         let rest = bytes.strip_prefix(HEADER).ok_or("it is not a view that this release can read")?;
         let contents = rest.split_first_chunk::<32>().filter(|(hash, contents)| **hash == digest(contents));
         let contents = contents.and_then(|(_, contents)| from_trusted_bytes::<Contents>(contents).ok());
-        let (saved_at, seeds, cluster, roster, services, instances) = contents.ok_or("it is damaged")?;
+        let ([saved_at, current_at], seeds, cluster, roster, services, instances) =
+            contents.ok_or("it is damaged")?;
         // Without an answer from a seed, only the addresses can show that the view is another cluster's.
         if !seeds.iter().any(|seed| self.seeds.contains(seed)) {
             return Err(format!("it belongs to a cluster with other seeds: {}", seeds.join(", ")));
         }
         let saved = SavedView::new(cluster, &roster, &CatalogUpdate { instances, ..services });
-        Ok((saved, saved_at))
+        Ok((saved, SaveTimes { saved_at, current_at }))
     }
 
     /// Keeps the view of `peer` in the file. The task ends after the save that follows the peer's stop.
@@ -75,15 +82,26 @@ impl ViewFile {
         let mut last_view = peer.view_at_exit().await;
         let listed = self.seeds.clone();
         tokio::spawn(async move {
-            let mut interval = Backoff::new(SAVE_INTERVAL.0, SAVE_INTERVAL.1);
-            let mut pause = interval.next_delay();
+            let mut pauses = Backoff::new(SAVE_INTERVAL.0, SAVE_INTERVAL.1);
+            let mut pause = Box::pin(sleep(pauses.next_delay()));
+            let mut contacts = interval(CONTACT_INTERVAL);
+            contacts.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 tokio::select! {
                     biased;
                     last = &mut last_view => return self.save(last.ok().flatten()).await,
-                    () = sleep(pause) => {}
+                    _ = contacts.tick() => {
+                        if peer.status().await.is_some_and(|status| status.reaches_quorum) {
+                            self.current_at = wall();
+                        }
+                        continue;
+                    }
+                    () = &mut pause => {}
                 }
-                let Some(view) = peer.view_to_save().await else { continue };
+                let Some(view) = peer.view_to_save().await else {
+                    pause.set(sleep(SAVE_INTERVAL.0));
+                    continue;
+                };
                 // An operator may have put the current seeds into the list by the next start.
                 let current = peer.seeds().await.unwrap_or_default();
                 self.seeds = listed
@@ -92,7 +110,7 @@ impl ViewFile {
                     .chain(current.into_iter().filter(|it| !listed.contains(it)))
                     .collect();
                 self.save(Some(view)).await;
-                pause = interval.next_delay();
+                pause.set(sleep(pauses.next_delay()));
             }
         })
     }
@@ -112,7 +130,8 @@ impl ViewFile {
     fn encode(&self, saved: &SavedView) -> Vec<u8> {
         let (roster, mut services) = saved.to_whole();
         let instances = std::mem::take(&mut services.instances);
-        let contents: Contents = (wall(), self.seeds.clone(), saved.cluster, roster, services, instances);
+        let contents: Contents =
+            ([wall(), self.current_at], self.seeds.clone(), saved.cluster, roster, services, instances);
         let contents = to_bytes(&contents);
         [HEADER, &digest(&contents), &contents].concat()
     }
@@ -137,7 +156,8 @@ mod tests {
     use super::*;
 
     fn file(seeds: &[&str]) -> ViewFile {
-        ViewFile { path: PathBuf::new(), seeds: seeds.iter().map(ToString::to_string).collect() }
+        let seeds = seeds.iter().map(ToString::to_string).collect();
+        ViewFile { path: PathBuf::new(), seeds, current_at: Timestamp::from_micros(7) }
     }
 
     fn saved() -> SavedView {
@@ -158,7 +178,8 @@ mod tests {
     #[test]
     fn view_reads_back_if_one_seed_is_shared() {
         let bytes = file(&["a:1", "b:1"]).encode(&saved());
-        let (read, _) = file(&["b:1", "c:1"]).decode(&bytes).unwrap();
+        let (read, times) = file(&["b:1", "c:1"]).decode(&bytes).unwrap();
+        assert!(times.current_at == Timestamp::from_micros(7) && times.saved_at > times.current_at);
         let SavedView { cluster, view, catalog, degrees } = saved();
         assert_eq!((read.cluster, read.view, read.catalog, read.degrees), (cluster, view, catalog, degrees));
         assert!(file(&["c:1"]).decode(&bytes).unwrap_err().contains("other seeds: a:1, b:1"));
