@@ -82,6 +82,8 @@ class PushSession(session.Session):
         """The bytes that had arrived at the latest `PONG`."""
         self._round_trip = math.inf
         """The shortest time in which the seed has answered a ping."""
+        self._paused_from = math.inf
+        """The time after which a ping shows that this member was paused. `pinged_at` is reset to force a ping."""
         self._received_at_resume = 0
         self.resume_due_at = math.inf
         """When the seed must have sent something after this member's pause."""
@@ -221,10 +223,11 @@ class PushSession(session.Session):
         return self.connection.traffic().received == self._received_at_resume
 
     def ping(self, wants_lease: bool) -> None:
-        if self.lease_time and time.monotonic() > self.next_ping_at() + self.timeout:
+        if self.lease_time and time.monotonic() > max(self._paused_from, self.next_ping_at() + self.timeout):
             self._received_at_resume = self.connection.traffic().received
             self.resume_due_at = time.monotonic() + max(RESUME_WAIT_MIN, 2 * self._round_trip)
         self.pinged_at = time.monotonic()
+        self._paused_from = self.next_ping_at() + self.timeout
         self._pings.append(Deadline(self.connection.traffic))
         self.connection.say(
             "PING", wire.place("from_", self._own_address), nonce=lease.nonce() if wants_lease else None

@@ -3,6 +3,7 @@
 import asyncio
 import functools
 import json
+import math
 import time
 import unittest
 from unittest import mock
@@ -123,6 +124,18 @@ class SessionTest(SlowTest):
             asyncio.get_running_loop()._selector.now += 4
             await asyncio.sleep(0.5)
             self.assertEqual(sorted(stream.is_closed for stream in self.net.streams[:3]), [False, False, True])
+
+    @on_slow_network(7)
+    async def test_forced_ping_is_not_taken_for_a_pause(self):
+        self.seeds.logs["a"].has_leases = True
+        async with await coterie.aio.join(OWN_ADDRESS, seeds=map(seed_address, "123"), leases=True) as member:
+            await asyncio.sleep(2)
+            self.net.down.delay = 0.3
+            for session in member._extension.sync.sessions():
+                session.pinged_at = -math.inf
+            member._extension.poll()
+            await asyncio.sleep(2)
+            self.assertEqual([stream.is_closed for stream in self.net.streams], [False] * 3)
 
     @on_slow_network(7)
     async def test_timeout_of_the_caller_ends_a_download(self):
