@@ -184,6 +184,11 @@ impl Clusters {
         clusters.next().is_some_and(|first| clusters.any(|other| other != first))
     }
 
+    /// Returns whether every claim names `own`. That is the usual case, and each step of the core checks it.
+    pub(super) fn are_all(&self, own: ClusterId) -> bool {
+        self.claims.values().all(|claim| claim.cluster == own)
+    }
+
     /// Returns the cluster that a member of `own` should follow: a successor of `own`, or one that a majority of
     /// `seeds` recently named. One seed is enough for a successor, because that claim cannot come from a wrong list.
     pub(super) fn to_follow(

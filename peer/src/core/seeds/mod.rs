@@ -576,6 +576,9 @@ impl SeedSessions {
     /// Returns the cluster that the current seeds, or else those of the initial list, lead to. A new cluster may have
     /// none of the current seeds.
     fn other_cluster(&self, now: Instant, own: ClusterId) -> Option<ClusterSwitch> {
+        if self.clusters.are_all(own) {
+            return None;
+        }
         // A former seed may survive without the entry that removed it.
         let recovered =
             || self.clusters.to_follow(now, own, self.slots.all()).filter(|other| other.is_successor);

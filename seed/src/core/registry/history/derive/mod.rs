@@ -2,6 +2,7 @@
 
 mod instances;
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use coterie_common::history::{
@@ -145,10 +146,12 @@ impl Registry {
         if let Some((event, cause)) = of_cluster {
             recorder.push(EventKind::Cluster(event), cause, &[]);
         }
-        let exits = if self.version.supports(Feature::ProvedExits) { entry.exits() } else { BTreeMap::new() };
+        let (has_exits, exits) =
+            (self.version.supports(Feature::ProvedExits), LazyCell::new(|| entry.exits()));
         for_each_member_event(body, outcome, |member, event| {
-            if let (Some(witness), MemberEvent::Died(..) | MemberEvent::Replaced) =
-                (exits.get(&member), event)
+            if matches!(event, MemberEvent::Died(..) | MemberEvent::Replaced)
+                && has_exits
+                && let Some(witness) = exits.get(&member)
             {
                 recorder.push_member(member, MemberEvent::ExitProved(*witness), body);
             }
