@@ -90,7 +90,7 @@ impl Rejoin {
         }
     }
 
-    /// Stops waiting for the members that the seeds have seen depart. A peer without a former view cannot tell which
+    /// Stops waiting for the members that the seeds have removed. A peer without a former view cannot tell which
     /// members it awaits, so every join extends its period.
     pub(crate) fn handle_changes(&mut self, now: Instant, changes: &[Change]) {
         let Some(wait) = &mut self.0 else { return };
