@@ -68,16 +68,31 @@ install_packaging_tools() {
   cargo install --locked cargo-deb --version 3.8.0 --debug --root target/cargo-tools
 }
 
-# Puts qemu-aarch64-static on the PATH. The package is unpacked, because installing it would register binfmt handlers.
+# Puts qemu-aarch64-static on the PATH. The packages are unpacked, because installing them would register binfmt handlers.
 install_qemu() {
   local directory=$PWD/target/qemu
+  local emulator=$directory/usr/bin/qemu-aarch64-static
   PATH=$directory/usr/bin:$PATH
-  [ ! -d "$directory" ] || return 0
-  rm -rf "$directory.partial"
-  mkdir -p "$directory.partial"
-  as_root flock --close /run/lock/coterie-ci apt-get update -qq
-  (cd "$directory.partial" && apt-get download -qq qemu-user-static && dpkg -x ./*.deb . && rm ./*.deb)
-  mv "$directory.partial" "$directory"
+  if [ ! -x "$emulator" ]; then
+    rm -rf "$directory" "$directory.partial"
+    mkdir -p "$directory.partial"
+    as_root flock --close /run/lock/coterie-ci apt-get update -qq
+    (
+      cd "$directory.partial" || exit
+      apt-get download -qq qemu-user
+      dpkg -x qemu-user_*.deb .
+      # Since Debian 13, this package has the static emulators, and qemu-user-static has at most links to them.
+      if [[ $(ldd usr/bin/qemu-aarch64 2>&1) == *"=>"* ]]; then
+        apt-get download -qq qemu-user-static
+        dpkg -x qemu-user-static_*.deb .
+      else
+        ln -sf qemu-aarch64 usr/bin/qemu-aarch64-static
+      fi
+      rm ./*.deb
+    )
+    mv "$directory.partial" "$directory"
+  fi
+  "$emulator" --version >/dev/null || fail "$emulator does not run; delete $directory to unpack it again"
 }
 
 require_root() {
