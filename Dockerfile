@@ -10,8 +10,12 @@ ARG PROFILE=release
 # profile overrides. Packed relocations make the program smaller, and need glibc 2.36 or later in RUST_IMAGE.
 ENV RUSTFLAGS="-C target-feature=+crt-static -C strip=symbols -C link-arg=-Wl,-z,pack-relative-relocs"
 COPY . .
+# The C file keeps the program from loading name lookup modules, which crash it after it is copied into another image.
 # The step deletes its intermediate files, because Docker would spend up to a minute on saving them in the layer.
-RUN cargo build --profile "$PROFILE" --locked --package coterie-cli --target "$(rustc -vV | sed -n 's/^host: //p')" \
+RUN mkdir -p target \
+ && cc -c -O2 -fPIE -o target/static_lookups.o deploy/static_lookups.c \
+ && RUSTFLAGS="$RUSTFLAGS -C link-arg=$PWD/target/static_lookups.o" \
+    cargo build --profile "$PROFILE" --locked --package coterie-cli --target "$(rustc -vV | sed -n 's/^host: //p')" \
  && mkdir -p /image/data /image/logs \
  && cp target/*/*/coterie /image/ \
  && rm -rf target "${CARGO_HOME:-$HOME/.cargo}/registry"
@@ -22,7 +26,7 @@ COPY --from=build --chown=65532:65532 /image/data /data
 COPY --from=build --chown=65532:65532 /image/logs /logs
 COPY --from=build /image/coterie /coterie
 COPY deploy/debian/copyright /usr/share/doc/coterie/
-COPY deploy/debian/Apache-2.0 /usr/share/common-licenses/
+COPY deploy/debian/Apache-2.0 deploy/debian/LGPL-2.1 /usr/share/common-licenses/
 USER 65532:65532
 ENTRYPOINT ["/coterie"]
 CMD ["--help"]

@@ -1,4 +1,5 @@
-/* Keeps a static program from loading the host's modules for name lookups. deploy/release links it into each program.
+/* Keeps a static program from loading the host's modules for name lookups. The Dockerfile and deploy/release link it
+ * into each program.
  *
  * The C library has only the sources `files` and `dns` built in. It loads any other source in /etc/nsswitch.conf, such as
  * `resolve` or `myhostname`, as a shared library, together with the host's own C library. If the two C libraries have
