@@ -22,6 +22,9 @@ PINGS_PER_LEASE = 4
 RETURN_TIME = 0.5
 """Seconds in which a near member that resumes reconnects, is probed and gets its next grants."""
 
+CLOCK_BOOTTIME = 7
+"""Linux's number of that clock. A Python that was built against an old C library lacks `time.CLOCK_BOOTTIME`."""
+
 
 def covered_pause(lease: float) -> float:
     """Returns the longest pause through which a member stays active. The pause may begin just before a ping is due."""
@@ -36,7 +39,7 @@ def lease_for(pause: float) -> int | None:
 def now() -> float:
     """Returns seconds on a monotonic clock that also runs while the host is suspended."""
     if sys.platform == "linux":
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
+        return time.clock_gettime(CLOCK_BOOTTIME)
     elif sys.platform == "win32":
         return time.monotonic()
     else:

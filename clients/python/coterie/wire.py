@@ -146,6 +146,10 @@ class Connection:
         self._reader, self._writer = reader, writer
         self._loop = asyncio.get_running_loop()
         self._socket = writer.get_extra_info("socket")
+        # A TLS transport forgets the addresses when its connection is lost.
+        self._local, self._remote = writer.get_extra_info("sockname"), writer.get_extra_info("peername")
+        self._draining = asyncio.Lock()
+        """Before Python 3.10.8, only one task may wait in a writer's `drain`."""
         self.is_closed = False
         self.has_timed_out = False
         """Whether the kernel has given up its retransmissions."""
@@ -166,13 +170,21 @@ class Connection:
     def fileno(self) -> int:
         return -1 if self._socket is None or self._writer.is_closing() else int(self._socket.fileno())
 
+    def _is_lost(self) -> bool:
+        """Returns whether asyncio has closed the socket. In Python 3.10, a TLS transport then does not report that it is
+        closing, and most of its methods raise `AttributeError`."""
+        return self._socket is not None and self._socket.fileno() == -1
+
+    def _is_writable(self) -> bool:
+        return not (self.is_closed or self._writer.is_closing() or self._is_lost())
+
     def hosts(self) -> tuple[str, str]:
         """Returns the IP addresses of this end and of the other."""
-        return self._writer.get_extra_info("sockname")[0], self._writer.get_extra_info("peername")[0]
+        return self._local[0], self._remote[0]
 
     def remote(self) -> object:
         """Returns the socket address of the other end."""
-        return self._writer.get_extra_info("peername")
+        return self._remote
 
     @classmethod
     async def open(cls, address: str, timeout: float, tls: Optional[ssl.SSLContext] = None) -> Connection:
@@ -211,7 +223,7 @@ class Connection:
 
     def write(self, frames: bytes) -> None:
         """Sends whole frames."""
-        if not frames or self.is_closed or self._writer.is_closing():
+        if not frames or not self._is_writable():
             return
         self._writer.write(frames)
         self._written_bytes += len(frames)
@@ -221,7 +233,7 @@ class Connection:
 
     def backlog(self) -> int:
         """Returns the bytes that wait to be sent."""
-        return 0 if self.is_closed or self._writer.is_closing() else self._writer.transport.get_write_buffer_size()
+        return self._writer.transport.get_write_buffer_size() if self._is_writable() else 0
 
     def traffic(self) -> progress.Traffic:
         """Returns the kernel's counters, or else those of the stream, which advance by whole TLS records."""
@@ -239,8 +251,13 @@ class Connection:
 
     async def drain(self) -> bool:
         """Waits while the other end has much to read. Returns False after a timeout or an error."""
+
+        async def wait() -> None:
+            async with self._draining:
+                await self._writer.drain()
+
         try:
-            await asyncio.wait_for(self._writer.drain(), DRAIN_TIME_MAX)
+            await asyncio.wait_for(wait(), DRAIN_TIME_MAX)
         except (OSError, asyncio.TimeoutError) as error:
             streams.drop_traceback(error)
             return False
@@ -273,6 +290,11 @@ class Connection:
         except (OSError, EOFError, ValueError) as error:
             self.has_timed_out = getattr(error, "errno", None) in (errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.ENETUNREACH)
             streams.drop_traceback(error)
+            return None
+        except AttributeError:
+            # A reader whose buffer was full tries to resume its transport.
+            if not self._is_lost():
+                raise
             return None
         self.heard_at = time.monotonic()
         return None if self.is_closed else payload

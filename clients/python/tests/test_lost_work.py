@@ -12,7 +12,9 @@ class LostWorkTest(unittest.TestCase):
     def setUp(self):
         self.now = 1
         for clock in ("coterie.lease.now", "coterie.lost_work.time"):
-            self.enterContext(mock.patch(clock, side_effect=lambda: self.now, monotonic=lambda: self.now))
+            patch = mock.patch(clock, side_effect=lambda: self.now, monotonic=lambda: self.now)
+            patch.start()
+            self.addCleanup(patch.stop)
         self.work = LostWork()
         for shard, until in [(1, 5), (2, 5), (2, 8), (3, 8)]:
             self.work.record_lease(until)
