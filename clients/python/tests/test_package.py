@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import unittest
 import venv
 from pathlib import Path
 
@@ -37,6 +38,18 @@ def commit_all(directory):
     author = ["-c", "user.name=Test", "-c", "user.email=test@example.com"]
     for arguments in (["init"], ["add", "."], [*author, "commit", "--message", "Add the package"]):
         subprocess.run(["git", *arguments], cwd=directory, env=environment, check=True, capture_output=True)
+
+
+class BuildTest(unittest.TestCase):
+    def test_setuptools_has_no_warning(self):
+        # Users build with the newest setuptools, so a deprecated setting would later break every released version.
+        for kind in ("sdist", "wheel"):
+            with self.subTest(kind), tempfile.TemporaryDirectory() as place:
+                source = shutil.copytree(PACKAGE, Path(place) / "source", ignore=GENERATED)
+                program = f"from setuptools import build_meta; build_meta.build_{kind}({place!r})"
+                command = [sys.executable, "-W", "error::UserWarning", "-W", "error::DeprecationWarning", "-c", program]
+                built = subprocess.run(command, cwd=source, capture_output=True, text=True, timeout=4 * DEADLINE)
+                self.assertEqual(built.returncode, 0, built.stderr)
 
 
 class PackageTest(ClusterTest):
