@@ -408,12 +408,11 @@ class Member(Features):
 
     async def _listen(self, address: str) -> None:
         host, port = wire.split(address)
-        found = await resolver.resolve(host, port)
-        ip = str(found[0][4][0])
+        own = (await resolver.resolve(host, port))[0]
         tls = self._guard.server if self._guard else None
         self._lifetime.start()
-        self._listener = await Listener.start(found[0][0], found[0][4], self._accept, tls, HANDSHAKE_TIMEOUT)
-        self.address = wire.join(ip, self._listener.port)
+        self._listener = await Listener.start(own.family, own.socket_address, self._accept, tls, HANDSHAKE_TIMEOUT)
+        self.address = wire.join(own.ip, self._listener.port)
         self._start_run()
         self._extension.start_witness(self._begin)
         self._start_sessions()

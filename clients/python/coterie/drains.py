@@ -40,10 +40,27 @@ _NEEDS_KEY = (
 _log = logging.getLogger("coterie")
 
 
+async def _has_ip(seed: str, ip: str) -> bool:
+    """Without an answer of the name server, only the seed's last working address counts."""
+    try:
+        return any(it.ip == ip for it in await asyncio.wait_for(resolver.resolve(*wire.split(seed)), LOOKUP_TIMEOUT))
+    except ValueError:
+        return False
+    except (OSError, asyncio.TimeoutError):
+        working = resolver.last_working(*wire.split(seed))
+        return working is not None and working.ip == ip
+
+
 async def _is_seed_host(ip: str, seeds: list[str]) -> bool:
-    lookups = (asyncio.wait_for(resolver.resolve(*wire.split(seed)), LOOKUP_TIMEOUT) for seed in seeds)
-    results = await asyncio.gather(*lookups, return_exceptions=True)
-    return any(entry[4][0] == ip for found in results if not isinstance(found, BaseException) for entry in found)
+    checks = [asyncio.ensure_future(_has_ip(seed, ip)) for seed in seeds]
+    try:
+        for result in asyncio.as_completed(checks):
+            if await result:
+                return True
+        return False
+    finally:
+        for check in checks:
+            check.cancel()
 
 
 class _DeniedError(RejectedError):

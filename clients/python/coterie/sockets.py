@@ -17,6 +17,9 @@ from typing import Any, Protocol
 
 from . import resolver
 
+LOOKUP_WAIT = 0.25
+"""Seconds that a dial waits for the lookup of a name, before it uses a remembered address."""
+
 
 class _Socket(Protocol):
     def fileno(self) -> int: ...
@@ -78,30 +81,69 @@ def listen(family: int, address: tuple[Any, ...]) -> ListeningSocket:
 
 
 async def connect(host: str, port: int) -> socket.socket:
-    """Returns a socket that is connected to the first address of `host` that accepts."""
-    failure = OSError(f"{host} has no address")
-    try:
-        for family, _, _, _, address in await resolver.resolve(host, port):
-            try:
-                return await _connect_to(family, address)
-            except OSError as error:
-                failure = error
-        raise failure
-    finally:
-        # The error's traceback refers to this frame. That cycle would keep the callers' frames too.
-        del failure
+    """Returns a socket that is connected to the first address of `host` that accepts.
+
+    If the lookup of a name fails or is slow, it dials the remembered addresses meanwhile.
+    """
+    if addresses := resolver.parse(host, port):
+        return await _connect_to_any(addresses, resolver.Memory())
+    memory = resolver.remember(host, port)
+    lookup = resolver.Lookup.of(host)
+    if memory.addresses:
+        with lookup.completion() as completion:
+            await asyncio.wait([completion], timeout=LOOKUP_WAIT)
+            if not lookup.answer(port) and (connected := await _connect_from_memory(memory, lookup, completion, port)):
+                return connected
+    return await _connect_to_any(await lookup.wait(port), memory)
 
 
-async def _connect_to(family: int, address: tuple[Any, ...]) -> socket.socket:
+async def _connect_from_memory(
+    memory: resolver.Memory, lookup: resolver.Lookup, completion: asyncio.Future[None], port: int
+) -> socket.socket | None:
+    """Returns None if no remembered address accepts, or if the lookup names another address first."""
+    for address in memory.addresses:
+        attempt = asyncio.ensure_future(_connect_to(address, memory))
+        try:
+            events: list[asyncio.Future[Any]] = [attempt, completion]
+            await asyncio.wait(events, return_when=asyncio.FIRST_COMPLETED)
+            if not (answer := lookup.answer(port)) or address in answer:
+                await asyncio.wait([attempt])
+                if attempt.exception() is None:
+                    return attempt.result()
+        except BaseException:
+            _abandon(attempt)
+            raise
+        _abandon(attempt)
+        if lookup.answer(port):
+            break
+    return None
+
+
+def _abandon(attempt: asyncio.Future[socket.socket]) -> None:
+    if not attempt.cancel() and not attempt.cancelled() and attempt.exception() is None:
+        attempt.result().close()
+
+
+async def _connect_to_any(addresses: list[resolver.Address], memory: resolver.Memory) -> socket.socket:
+    """Raises the error of the last address if none accepts."""
+    for address in addresses[:-1]:
+        with contextlib.suppress(OSError):
+            return await _connect_to(address, memory)
+    return await _connect_to(addresses[-1], memory)
+
+
+async def _connect_to(address: resolver.Address, memory: resolver.Memory) -> socket.socket:
+    memory.record_attempt(address)
     with _lock:
-        connecting = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+        connecting = socket.socket(address.family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
         track(connecting)
     try:
         connecting.setblocking(False)
-        await asyncio.get_running_loop().sock_connect(connecting, address)
+        await asyncio.get_running_loop().sock_connect(connecting, address.socket_address)
     except BaseException:
         connecting.close()
         raise
+    memory.record_connection(address)
     return connecting
 
 
