@@ -10,7 +10,7 @@ import weakref
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Coroutine, Literal, Mapping, Optional, Union, overload
 
-from . import detector, failures, resolver, tokens, wire
+from . import detector, failures, greenlets, resolver, tokens, wire
 from .drains import Drains
 from .errors import DeadlineError, ForkedError
 from .extension import Extension
@@ -128,6 +128,7 @@ async def join(
     member = Member(seed_entries(seeds), token, options)
     for name in options.used():
         member._extension.require(f"the argument `{name}`")
+    greenlets.warn_if_patched()
     try:
         try:
             await asyncio.wait_for(member._join(address), timeout)

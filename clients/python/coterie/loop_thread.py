@@ -32,12 +32,13 @@ class LoopThread:
 
     def __init__(self) -> None:
         self._process = process.current()
-        self.loop = asyncio.new_event_loop()
         self._lock = threading.RLock()
         self._is_stopping = False
         self._cleanup: Cleanup | None = None
-        self._thread = threading.Thread(target=self._main, name="coterie", daemon=True)
+        created: concurrent.futures.Future[asyncio.AbstractEventLoop] = concurrent.futures.Future()
+        self._thread = threading.Thread(target=self._main, args=(created,), name="coterie", daemon=True)
         self._thread.start()
+        self.loop = created.result()
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Waits for the result of `work`, which sets its own deadline. Cancels it if the caller is interrupted."""
@@ -80,12 +81,18 @@ class LoopThread:
         work.close()
         raise StoppedError
 
-    def _main(self) -> None:
+    def _main(self, created: concurrent.futures.Future[asyncio.AbstractEventLoop]) -> None:
         try:
-            self.loop.run_forever()
-            self.loop.run_until_complete(self._finish())
+            # gevent's selector works only in the native thread that has created it.
+            loop = asyncio.new_event_loop()
+        except BaseException as error:
+            return created.set_exception(error)
+        created.set_result(loop)
+        try:
+            loop.run_forever()
+            loop.run_until_complete(self._finish())
         finally:
-            self.loop.close()
+            loop.close()
 
     async def _finish(self) -> None:
         try:

@@ -133,6 +133,11 @@ class ProcessTest(ClusterTest):
         self.assertIn(self.request(port), map(str, members))
         self.assert_all_leave(server, members)
 
+    def test_each_gevent_worker_of_gunicorn_is_a_member(self):
+        server, port, members = self.gunicorn(2, "--worker-class=gevent")
+        self.assertIn(self.request(port), map(str, members))
+        self.assert_all_leave(server, members)
+
     def test_preloaded_member_belongs_to_gunicorn_master_and_workers_join_in_hook(self):
         server, port, members = self.gunicorn(3, "--preload", "--config=python:web_app")
         self.assertIn(f"belongs to process {server.process.pid}", self.request(port))
