@@ -1,4 +1,4 @@
-"""A real kube-apiserver with etcd on loopback, and optionally a real kube-controller-manager. It has no nodes.
+"""A real kube-apiserver with etcd on loopback, and optionally the real controllers and scheduler. It has no kubelet.
 
 Every client gets this server's kubeconfig and address, so a test cannot reach a cluster of the user.
 """
@@ -120,6 +120,19 @@ class ApiServer(ExitStack):
                 "--use-service-account-credentials",
                 "--controllers=statefulset,disruption,job,garbagecollector,pvc-protection,namespace",
             )
+
+    def start_scheduler(self):
+        options = [f"--kubeconfig={self.directory}/kubeconfig", f"--master={self.url}"]
+        self._spawn("kube-scheduler", *options, "--secure-port=0", "--leader-elect=false")
+
+    def add_node(self, name, zone):
+        """Adds a node that the scheduler may use. It runs nothing."""
+        labels = {"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": zone}
+        status = {"capacity": {"cpu": "4", "memory": "8Gi", "pods": "10"}}
+        node = {"metadata": {"name": name, "labels": labels}, "status": status}
+        assert self.request("POST", "/api/v1/nodes", node)[0] == 201
+        # The server marks a new node as not ready.
+        assert self.request("PATCH", f"/api/v1/nodes/{name}", {"spec": {"taints": None}})[0] == 200
 
     def _write_files(self):
         key = ec.generate_private_key(ec.SECP256R1()).private_bytes(

@@ -5,7 +5,7 @@ from posixpath import dirname
 
 import pytest
 import yaml
-from kubernetes_api import CHART, EXAMPLES, REPOSITORY, ROOT, ApiServer, pod_of
+from kubernetes_api import CHART, EXAMPLES, REPOSITORY, ROOT, ApiServer, pod_of, wait_until
 from kubernetes_manual import blocks_of
 
 IMAGE = f"--set=image.repository={REPOSITORY}"
@@ -75,6 +75,47 @@ def test_chart_passes_lint_and_admission(api, values):
 def test_example_passes_admission(api, file):
     objects = list(yaml.safe_load_all((EXAMPLES / file).read_text()))
     api.dry_run([*objects, pod_of(objects[-1], "example")])
+
+
+def test_backup_jobs_keep_each_day_in_a_file_of_its_own(api):
+    flags = ["--validate=strict", "--warnings-as-errors"]
+    api.kubectl("apply", *flags, "-f", EXAMPLES / "backup.yaml")
+    days, pods = {}, []
+    for cron_job in api.get("default", "cronjobs")["items"]:
+        pod = pod_of(cron_job["spec"]["jobTemplate"], cron_job["metadata"]["name"])
+        api.dry_run([pod])
+        file = pod["spec"]["containers"][0]["args"].pop(2)
+        days[file] = cron_job["spec"]["schedule"].split()[2:]
+        pods.append(pod["spec"])
+    names = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"]
+    weekly = {f"/backup/cluster-{name}.backup": ["*", "*", str(day)] for day, name in enumerate(names)}
+    assert days == weekly | {"/backup/cluster.backup": ["*", "*", "*"]}
+    assert pods == [pods[0]] * len(days)
+
+
+def test_production_values_keep_one_seed_in_each_zone():
+    page = (ROOT / "docs/operate/kubernetes.md").read_text()
+    values = yaml.safe_load(re.search(r"### Values for production.*?```yaml\n(.*?)```", page, re.DOTALL)[1])
+    with ApiServer() as api:
+        for node in ["a1", "a2", "b1"]:
+            api.add_node(node, zone=node[0])
+        api.start_scheduler()
+        stateful_set = render(api, values)["StatefulSet"]
+        for number in range(3):
+            pod = pod_of(stateful_set, f"coterie-{number}")
+            pod["spec"]["volumes"] = [{"name": "data", "emptyDir": {}}]
+            api.kubectl("create", "-f-", input=yaml.safe_dump(pod))
+
+        def pods():
+            return api.request("GET", "/api/v1/pods")[1]["items"]
+
+        def zones():
+            return sorted(pod["spec"]["nodeName"][0] for pod in pods() if "nodeName" in pod["spec"])
+
+        wait_until("the scheduler's decisions", lambda: all(pod["status"].get("conditions") for pod in pods()))
+        assert zones() == ["a", "b"]
+        api.add_node("c1", zone="c")
+        wait_until("a seed in each zone", lambda: zones() == ["a", "b", "c"])
 
 
 def test_teams_pass_admission_in_their_own_namespaces(api):

@@ -3,6 +3,7 @@
 import io
 import re
 import secrets
+import signal
 import tarfile
 
 import pytest
@@ -29,8 +30,29 @@ def test_image_holds_the_notices(image):
     finally:
         run("docker", "rm", container)
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        assert b"curve25519-dalek" in tar.extractfile("share/doc/coterie/copyright").read()
-        assert b"END OF TERMS" in tar.extractfile("share/common-licenses/Apache-2.0").read()
+        notices = tar.extractfile("share/doc/coterie/copyright").read().decode()
+        assert "curve25519-dalek" in notices
+        licences = set(re.findall(r"/usr/(share/common-licenses/\S*\w)", notices))
+        assert len(licences) >= 2
+        for licence in licences:
+            assert b"END OF TERMS" in tar.extractfile(licence).read()
+
+
+def test_static_program_loads_no_lookup_module(image, tmp_path):
+    """The program of the Dockerfile is static. A dynamic one, as in COTERIE_TESTED_PROGRAM, must load the module."""
+    (tmp_path / "nsswitch.conf").write_text("hosts: files myhostname dns\n")
+    module = tmp_path / "libnss_myhostname.so.2"
+    source = "__attribute__((constructor)) static void crash(void) { __builtin_trap(); }"
+    run("cc", "-shared", "-fPIC", "-nostdlib", "-o", module, "-x", "c", "-", input=source)
+    options = ["--rm", "--network=none", "--dns=127.0.0.1", "--env=LD_LIBRARY_PATH=/etc"]
+    for file in tmp_path.iterdir():
+        file.chmod(0o644)
+        options.append(f"--volume={file}:/etc/{file.name}:ro")
+    status = run("docker", "run", *options, image, "status", "--seeds=seed.invalid:5011", check=False)
+    if "INTERP" in run("readelf", "--program-headers", PROGRAM).stdout:
+        assert status.returncode - 128 in (signal.SIGILL, signal.SIGTRAP), status
+    else:
+        assert status.returncode == 1 and "seed.invalid" in status.stdout + status.stderr, status
 
 
 def start_with_late_names(pods):
@@ -167,14 +189,15 @@ def test_secure_cluster_follows_the_manual(image, tmp_path):
         upgrade_with_a_seed_down(manual, pods, peers)
 
         wait_for_voters(pods, 3)
+        (tmp_path / "cluster.backup").write_text("earlier")
         printed = manual.follow("Run operator commands")
+        assert [file.read_text() for file in tmp_path.glob("cluster.backup.*")] == ["earlier"]
         assert f"{pods['web-0'].address}:6001" in printed and "cluster.backup.new is intact" in printed
 
         change_the_seeds(manual, pods, peers)
         rotate_a_key(manual, pods)
         revoke_a_member(manual, pods, peers)
-        manual.follow("Back up every night")
-        assert "token nightly" in manual.run("kubectl -n coterie exec coterie-0 -- /coterie explain --since 1h").stdout
+        back_up_every_night(manual, pods)
         restore_the_backup(manual, pods, peers)
         add_two_teams(manual, pods)
         assert not any(manual.unused.values()), manual.unused
@@ -257,6 +280,18 @@ def revoke_a_member(manual, pods, peers):
     start_sidecar(pods, name)
     peers.append(name)
     wait_for_members(pods, peers)
+
+
+def back_up_every_night(manual, pods):
+    manual.follow("Back up every night")
+    assert "token nightly" in manual.run("kubectl -n coterie exec coterie-0 -- /coterie explain --since 1h").stdout
+    for job, day in [("monday", "mon"), ("tuesday", "tue"), ("next-monday", "mon")]:
+        pods.api.kubectl("create", "job", "-n", "coterie", job, f"--from=cronjob/coterie-backup-{day}")
+        pods.api.kubectl("wait", "-n", "coterie", f"job/{job}", "--for=condition=complete", "--timeout=100s")
+    files = sorted(file for file in pods.claim_directories["coterie-backups"].iterdir() if file.is_file())
+    assert [file.name for file in files] == ["cluster-Mon.backup", "cluster-Tue.backup", "cluster.backup"]
+    for file in files:
+        run(PROGRAM, "backup", "verify", file)
 
 
 def restore_the_backup(manual, pods, peers):

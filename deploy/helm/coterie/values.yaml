@@ -56,6 +56,7 @@ minReadySeconds: 35
 antiAffinity: required
 nodeSelector: {}
 tolerations: []
+# To put each seed into a zone of its own, a constraint needs `minDomains`. See docs/operate/kubernetes.md.
 topologySpreadConstraints: []
 priorityClassName: ""
 podLabels: {}

@@ -1,5 +1,6 @@
 # Restores the backup in the Secret coterie-backup into a new claim for the first seed of the release "coterie".
-# Replace the image. Give the claim the chart's storage.size and storage.className. See docs/operate/kubernetes.md.
+# Replace the image. Give the claim the chart's storage.size and storage.className. See docs/operate/kubernetes.md,
+# which also explains which backup to choose: the newest one may hold an empty cluster.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
