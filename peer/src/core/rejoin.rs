@@ -246,6 +246,30 @@ mod tests {
         }
     }
 
+    /// Lets the member `port_at(second)` join each second, while one of 30 former members stays dead. Returns the second at
+    /// which the wait ends.
+    fn end_of_wait(port_at: impl Fn(u16) -> u16) -> u16 {
+        let former: Vec<_> = (1..=30).map(|port| (port, u64::from(port), false)).collect();
+        let (mut rejoin, (view, catalog), mut members) = (Rejoin::default(), state(30, &former), Vec::new());
+        rejoin.handle_new_history(&view, &catalog, true);
+        let ends_at = |second: &u16| {
+            let (port, epoch) = (port_at(*second), 100 + u64::from(*second));
+            members.push((port, epoch, false));
+            let (view, catalog) = state(epoch, &members);
+            let event = Event::Joined(Arc::new(view.at(id(port, epoch).address).unwrap().clone()));
+            let now = Instant::START + Duration::from_secs((*second).into());
+            rejoin.handle_changes(now, &[Change { epoch: Epoch(epoch), event }]);
+            poll(&mut rejoin, (*second).into(), true, (view, catalog))
+        };
+        (0..100).find(ends_at).unwrap()
+    }
+
+    #[test]
+    fn only_the_return_of_an_awaited_member_extends_the_period() {
+        assert_eq!(end_of_wait(|second| 100 + second), 10);
+        assert_eq!(end_of_wait(|second| if second <= 20 { second + 1 } else { 100 + second }), 23);
+    }
+
     #[test]
     fn period_starts_again_after_a_lost_quorum_or_a_second_restore() {
         let mut rejoin = withholding(true);
