@@ -196,11 +196,12 @@ impl Directory {
             remove_if_present(&stderr_path(&node))?;
             if let Some(data) = node.data {
                 remove_if_present(&data.join("log.redb"))?;
+                remove_if_present(&data.join("last-ready"))?;
                 // This fails if the directory has other files, which must stay.
                 let _ = fs::remove_dir(&data);
             }
             let state = self.state_path(node.address);
-            for file in ["peer.lock", "registrations.json", "registrations.json.lock"] {
+            for file in ["peer.lock", "registrations.json", "registrations.json.lock", "view.bin"] {
                 remove_if_present(&state.join(file))?;
             }
             let _ = fs::remove_dir(&state);

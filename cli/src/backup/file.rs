@@ -7,14 +7,12 @@
 //! Every format keeps this frame. In format 1 the body is an [`Origin`] and the bytes of a snapshot, in binary form.
 //! Backups outlive the program that wrote them, so a change to the body needs a new format number.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use coterie_common::base::limits::BACKUP_BYTES_MAX;
 use coterie_common::net::Failure;
-use coterie_common::net::key_file::check_not_a_key;
-use coterie_common::net::platform::private_file;
 use coterie_common::wire::codec::{from_large_bytes, to_bytes};
 use coterie_common::{Timestamp, Version};
 use coterie_seed::core::Registry;
@@ -59,23 +57,9 @@ impl Backup {
         read(file).map_err(|error| Failure::running(format!("{}: {error}", file.display())))
     }
 
-    /// Writes a backup under another name, reads it back, and renames it to `file`. If it fails before the rename, an
-    /// existing `file` stays intact.
-    pub(super) fn write(file: &Path, origin: Origin, snapshot: Vec<u8>) -> Result<Self, Failure> {
-        check_not_a_key(file)?;
-        let mut new = file.as_os_str().to_owned();
-        new.push(format!(".{:08x}.new", rand::random::<u32>()));
-        let new = PathBuf::from(new);
-        replace(file, &new, &seal(FORMAT, &to_bytes(&(origin, snapshot)))).map_err(|error| {
-            // The failure may have come before the file was created.
-            let _ = fs::remove_file(&new);
-            Failure::running(format!("cannot save {}: {error}", file.display()))
-        })
-    }
-
     /// Verifies a backup and writes it to stdout. A reader that closes the pipe early causes a failure.
     pub(super) fn write_to_stdout(origin: Origin, snapshot: Vec<u8>) -> Result<Self, Failure> {
-        let bytes = seal(FORMAT, &to_bytes(&(origin, snapshot)));
+        let bytes = encode(origin, snapshot);
         let write = || -> io::Result<Self> {
             let backup = decode(&bytes).map_err(io::Error::other)?;
             let mut stdout = io::stdout().lock();
@@ -87,34 +71,29 @@ impl Backup {
     }
 }
 
-fn replace(file: &Path, new: &Path, bytes: &[u8]) -> io::Result<Backup> {
-    // The rename would replace a device or a link itself.
-    if fs::symlink_metadata(file).is_ok_and(|existing| !existing.is_file()) {
-        return Err(io::Error::other(
-            "it exists and is not a regular file; name the file itself, or `-` for stdout",
-        ));
-    }
-    let mut written = private_file(new)?;
-    written.write_all(bytes)?;
-    written.sync_all()?;
-    drop(written);
-    let backup = read(new)?;
-    fs::rename(new, file)?;
-    // Other systems cannot open a directory as a file.
-    if let Some(directory) = std::path::absolute(file)?.parent().filter(|_| cfg!(unix)) {
-        File::open(directory)?.sync_all()?;
-    }
-    Ok(backup)
-}
-
-fn read(file: &Path) -> io::Result<Backup> {
+pub(super) fn read(file: &Path) -> io::Result<Backup> {
     read_from(File::open(file)?)
 }
 
 fn read_from(source: impl Read) -> io::Result<Backup> {
+    decode(&read_bytes(source)?).map_err(io::Error::other)
+}
+
+/// Reads at most one byte more than a backup can have.
+pub(super) fn read_bytes(source: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     source.take(BACKUP_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-    decode(&bytes).map_err(io::Error::other)
+    Ok(bytes)
+}
+
+/// Returns whether `bytes` are a backup, which may be truncated or damaged.
+pub(super) fn is_backup(bytes: &[u8]) -> bool {
+    bytes.starts_with(MAGIC) || MAGIC.starts_with(bytes)
+}
+
+/// Returns the content of a backup file.
+pub(super) fn encode(origin: Origin, snapshot: Vec<u8>) -> Vec<u8> {
+    seal(FORMAT, &to_bytes(&(origin, snapshot)))
 }
 
 /// Puts `body` in the frame of a backup file.
@@ -127,7 +106,7 @@ pub(super) fn seal(format: u32, body: &[u8]) -> Vec<u8> {
 
 /// Verifies the frame of a backup file, and returns the format and the body.
 fn unseal(bytes: &[u8]) -> Result<(u32, &[u8]), String> {
-    if !bytes.starts_with(MAGIC) && !MAGIC.starts_with(bytes) {
+    if !is_backup(bytes) {
         return Err("not a Coterie backup".to_owned());
     }
     if bytes.len() > BACKUP_BYTES_MAX {
@@ -206,15 +185,5 @@ mod tests {
             let error = decode(&bytes).unwrap_err();
             assert!(error.contains(cause), "{error}");
         }
-    }
-
-    #[test]
-    fn failed_verification_keeps_the_existing_file() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = directory.path().join("backup");
-        fs::write(&file, SAMPLE).unwrap();
-        assert!(Backup::write(&file, origin(Version::FIRST), vec![9]).is_err());
-        assert_eq!(fs::read(&file).unwrap(), SAMPLE);
-        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 }

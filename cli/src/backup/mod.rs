@@ -3,6 +3,7 @@
 mod file;
 #[doc(hidden)]
 pub mod fuzz;
+mod replace;
 mod restore;
 
 use std::io::{self, IsTerminal};
@@ -29,6 +30,8 @@ pub enum BackupCommand {
     ///
     /// The backup includes every change that was committed before the command started, so it needs a quorum. The
     /// command reads the new file back and verifies it before it replaces FILE. Only the owner may read the file.
+    ///
+    /// An existing FILE must be empty or a backup. The command moves another cluster's backup to FILE.CLUSTER_ID, and warns.
     ///
     /// By default a seed accepts this request only from its own host (see the seed's --changes-from option). In a
     /// secure cluster the command also needs a token from `coterie token --backup`, or that seed's key file.
@@ -90,7 +93,7 @@ async fn save(seed: &AnySeed, file: &Path, is_stale: bool) -> Result<(), Failure
         describe(&backup, file, "was saved").lines().for_each(diagnostics::print_line);
         return Ok(());
     }
-    print(&describe(&Backup::write(file, origin, snapshot)?, file, "was saved")).map(drop)
+    print(&describe(&replace::replace(file, &file::encode(origin, snapshot))?, file, "was saved")).map(drop)
 }
 
 /// Requests a snapshot of the seed's registry.

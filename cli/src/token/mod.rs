@@ -66,6 +66,8 @@ pub struct TokenArgs {
     #[command(flatten)]
     restriction: RestrictionArgs,
     /// Write the token to this file, readable only by its owner, instead of stdout
+    ///
+    /// An existing file must be empty or hold a token.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     to: Option<PathBuf>,
     /// Explain the token in this file, or in stdin for -, instead of creating one

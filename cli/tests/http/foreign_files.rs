@@ -104,6 +104,41 @@ fn token_goes_to_a_descriptor_and_nothing_overwrites_a_key() {
 }
 
 #[test]
+fn token_and_backup_replace_only_an_empty_file_or_their_own_kind() {
+    let cluster = TestCluster::form(1, 0, &[]);
+    let [key, token, backup, other] =
+        ["seed.key", "token", "backup", "other"].map(|it| cluster.path().join(it));
+    generate_key(&key).unwrap();
+    let seed = cluster.socket(0).to_string();
+    let write_token = |file: &Path| run(&["token", "--key-file", text(&key), "--to", text(file)]);
+    let write_backup = |file: &Path| run(&["backup", "save", text(file), "--seed", &seed]);
+    for file in [&token, &backup] {
+        fs::write(file, "").unwrap();
+    }
+    for _ in 0..2 {
+        assert!(write_token(&token).status.success() && write_backup(&backup).status.success());
+    }
+    let saved_on_windows = format!("\u{feff}{}\r\n", fs::read_to_string(&token).unwrap().trim());
+    fs::write(&token, saved_on_windows).unwrap();
+    assert!(write_token(&token).status.success());
+
+    let assert_refused = |write: &dyn Fn(&Path) -> std::process::Output, file: &Path| {
+        let before = fs::read(file).unwrap();
+        let output = write(file);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && error.contains("will not overwrite"), "{output:?}");
+        assert_eq!(fs::read(file).unwrap(), before);
+    };
+    assert_refused(&write_token, &backup);
+    assert_refused(&write_backup, &token);
+    for content in [b"10.0.0.1,5011\n".as_slice(), b"0123456789abcdef\n", b"\xff\x00\x01"] {
+        fs::write(&other, content).unwrap();
+        assert_refused(&write_token, &other);
+        assert_refused(&write_backup, &other);
+    }
+}
+
+#[test]
 fn changed_template_is_rendered_and_announced() {
     let files = tempfile::tempdir().unwrap();
     let at = |name: &str| files.path().join(name);

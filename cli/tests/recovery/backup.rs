@@ -305,3 +305,24 @@ fn refused_restore_changes_nothing() {
     fail(&restore, 1, "already holds data");
     assert!(fs::read(data.join("log.redb")).unwrap() == store && fs::read_dir(&data).unwrap().count() == 1);
 }
+
+#[test]
+fn save_keeps_the_backup_of_seeds_that_have_lost_their_data() {
+    let mut cluster = TestCluster::form(1, 0, &[]);
+    let file = save(&cluster);
+    let (saved, former) = (fs::read(&file).unwrap(), succeed(&["backup", "verify", text(&file)]));
+    let former = former.split_once("\ncluster ").unwrap().1.split_once(',').unwrap().0;
+    lose_seeds(&mut cluster);
+    cluster.start(0);
+    let seed = cluster.address(0).to_string();
+    let aside = file.with_added_extension(former);
+    for is_first_night in [true, false] {
+        let output = wait_for_success(&["backup", "save", text(&file), "--seed", &seed]);
+        assert_eq!(
+            String::from_utf8_lossy(&output.stderr).contains(text(&aside)),
+            is_first_night,
+            "{output:?}"
+        );
+        assert!(fs::read(&aside).unwrap() == saved && fs::read(&file).unwrap() != saved);
+    }
+}

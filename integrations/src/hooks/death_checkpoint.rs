@@ -56,9 +56,8 @@ impl Checkpoint {
             .ok_or("not a checkpoint file; check the path, or delete the file to skip all earlier deaths")?;
         // The second file repeats the position. It is ignored if an earlier release or a crash left it out of date.
         let timed = read_text(&time_file(file)).unwrap_or_default();
-        let timed =
-            timed.trim().rsplit_once(' ').filter(|(position, _)| parse(position) == Some((cluster, epoch)));
-        let made_at = timed.and_then(|(_, micros)| micros.parse().ok()).map(Timestamp::from_micros);
+        let made_at =
+            parse_timed(&timed).filter(|(position, _)| *position == (cluster, epoch)).map(|(_, at)| at);
         Ok(Some(Checkpoint { cluster, epoch, made_at }))
     }
 
@@ -70,9 +69,16 @@ impl Checkpoint {
         };
         let position = format!("{:032x} {}", u128::from_be_bytes(self.cluster.0), self.epoch);
         let timed = self.made_at.map_or_else(String::new, |at| format!("{position} {}\n", at.as_micros()));
-        let time_written = write(&time_file(file), &timed);
+        // The user has not named the second file, so it may be another program's.
+        let is_own = |text: String| text.trim().is_empty() || parse_timed(&text).is_some();
+        let is_foreign = time_file(file).is_file() && !read_text(&time_file(file)).is_ok_and(is_own);
+        let time_written = if is_foreign {
+            Err(format!("will not overwrite {}, because Coterie did not write it", time_file(file).display()))
+        } else {
+            write(&time_file(file), &timed)
+        };
         // If only `file` itself is writable, as in a read-only directory, fencing must go on without the time.
-        if time_written.is_err() && time_file(file).exists() {
+        if time_written.is_err() && !is_foreign && time_file(file).exists() {
             return time_written;
         }
         write(file, &format!("{position}\n"))?;
@@ -94,11 +100,27 @@ fn parse(text: &str) -> Option<(ClusterId, Epoch)> {
     Some((ClusterId(u128::from_str_radix(cluster, 16).ok()?.to_be_bytes()), Epoch(epoch.parse().ok()?)))
 }
 
+/// Parses the second file into a position and its time.
+fn parse_timed(text: &str) -> Option<((ClusterId, Epoch), Timestamp)> {
+    let (position, micros) = text.trim().rsplit_once(' ')?;
+    Some((parse(position)?, Timestamp::from_micros(micros.parse().ok()?)))
+}
+
 #[cfg(test)]
 mod tests {
     use coterie_common::Past;
 
     use super::*;
+
+    #[test]
+    fn foreign_file_with_the_name_of_the_time_file_stays() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("fence");
+        std::fs::write(time_file(&file), "real 0m1.2s\n").unwrap();
+        Checkpoint::at(&record(&[(7, 70)]), Epoch(7)).write(&file).unwrap();
+        assert_eq!(Checkpoint::read(&file).unwrap().map(|it| (it.epoch, it.made_at)), Some((Epoch(7), None)));
+        assert_eq!(read_text(&time_file(&file)).unwrap(), "real 0m1.2s\n");
+    }
 
     /// A record of epochs, each with the time at which it was made.
     fn record(epochs: &[(u64, u64)]) -> Departures {

@@ -2,7 +2,7 @@
 //!
 //! The usual way is atomic: write a temporary file, sync it and rename it. The new file gets the owner and the mode of
 //! the old one, and symbolic links stay links. Where a rename is impossible or would lock out the file's readers, the
-//! file is overwritten in place. A pipe or a device is written to, and never replaced.
+//! file is overwritten in place. A pipe or a character device is written to, and never replaced.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
@@ -18,7 +18,14 @@ const LINKS_MAX: usize = 40;
 
 /// Replaces the content of `path` with `content`, or creates the file. An error does not name the file.
 pub fn replace_file(path: &Path, content: &[u8], readers: Readers) -> io::Result<()> {
-    let Some(target) = regular_target(path)? else { return open_without_waiting(path)?.write_all(content) };
+    let Some(target) = regular_target(path)? else {
+        #[cfg(unix)]
+        if fs::metadata(path).is_ok_and(|it| std::os::unix::fs::FileTypeExt::is_block_device(&it.file_type()))
+        {
+            return Err(io::Error::other("will not overwrite a block device; name a file"));
+        }
+        return open_without_waiting(path)?.write_all(content);
+    };
     let old = fs::metadata(&target).ok();
     let temporary = target.with_file_name(format!(".coterie-{}.new", hex(&entropy()[..8])));
     let renamed = write_and_rename(&temporary, &target, content, old.as_ref(), readers);

@@ -61,16 +61,6 @@ fn parse_key(text: &str) -> Result<SeedKey, &'static str> {
     Ok(SeedKey { secret, changes })
 }
 
-/// Fails if `file` contains a seed's key. Call it before a command overwrites a file that the user named.
-pub fn check_not_a_key(file: &Path) -> Result<(), Failure> {
-    let is_regular = regular_target(file).is_ok_and(|target| target.is_some());
-    if is_regular && read_text(file).is_ok_and(|text| parse_key(&text).is_ok()) {
-        let file = file.display();
-        return Err(Failure::usage(format!("{file}: will not overwrite a seed's key; choose another file")));
-    }
-    Ok(())
-}
-
 /// Reads this seed's key, which must be the listed key or a successor. Returns `None` if the seed list has no key.
 pub fn own_key(file: &Path, own: &SeedEntry) -> Result<Option<SeedKey>, Failure> {
     let Some(listed) = own.key else { return Ok(None) };
@@ -107,13 +97,6 @@ pub fn rotate_key(file: &Path) -> Result<PublicKey, Failure> {
         Failure::running(format!("{file}: {error}; rotate a writable copy of the key, and then install that"))
     })?;
     Ok(key.secret.public())
-}
-
-/// Replaces `file` with a file that contains `text` and that other users may not read. Never overwrites a seed's key.
-pub(super) fn replace_private(file: &Path, text: &str) -> Result<(), Failure> {
-    check_not_a_key(file)?;
-    replace_file(file, text.as_bytes(), Readers::Owner)
-        .map_err(|error| Failure::running(format!("{}: {error}", file.display())))
 }
 
 /// Creates a file that contains `text` and that only its owner may read, and syncs it. Fails if the file exists.

@@ -1,11 +1,11 @@
 //! A file that contains a join token, as `coterie token` prints it.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use super::key_file::replace_private;
 use crate::Token;
-use crate::net::platform::read_text;
+use crate::net::platform::{Readers, read_text, regular_target, replace_file};
 use crate::net::{Failure, lock};
 
 /// Reads the token in `file`. The error omits the file's content, which is secret.
@@ -37,7 +37,27 @@ impl LastToken {
     }
 }
 
-/// Writes `token` to a file that only its owner may read.
+/// Writes `token` to a file that only its owner may read. An existing file must be empty or hold a token.
 pub fn write_token(file: &Path, token: &Token) -> Result<(), Failure> {
-    replace_private(file, &format!("{token}\n"))
+    let name = file.display();
+    check_replaceable(file).map_err(|cause| {
+        Failure::usage(format!("{name}: will not overwrite this file, because {cause}; choose another file"))
+    })?;
+    replace_file(file, format!("{token}\n").as_bytes(), Readers::Owner)
+        .map_err(|error| Failure::running(format!("{name}: {error}")))
+}
+
+fn check_replaceable(file: &Path) -> Result<(), String> {
+    // A pipe or a terminal has no content to lose. The write reports a path that cannot be followed.
+    if !regular_target(file).is_ok_and(|target| target.is_some()) {
+        return Ok(());
+    }
+    match read_text(file) {
+        Ok(text) if text.trim().is_empty() || text.trim().parse::<Token>().is_ok() => Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) if ![ErrorKind::InvalidData, ErrorKind::FileTooLarge].contains(&error.kind()) => {
+            Err(format!("it cannot be read: {error}"))
+        }
+        Ok(_) | Err(_) => Err("it holds something other than a token".to_owned()),
+    }
 }

@@ -36,8 +36,8 @@ impl ReadyMark {
         if now >= self.next_at && is_ready() && self.writing.as_ref().is_none_or(JoinHandle::is_finished) {
             self.next_at = now + INTERVAL;
             let (path, time) = (self.path.clone(), UNIX_EPOCH + wall().since(Timestamp::default()));
-            self.writing =
-                Some(spawn_blocking(move || drop(File::create(path).and_then(|it| it.set_modified(time)))));
+            let open = move || File::options().write(true).create(true).truncate(false).open(path);
+            self.writing = Some(spawn_blocking(move || drop(open().and_then(|it| it.set_modified(time)))));
         }
     }
 }
