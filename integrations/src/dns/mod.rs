@@ -28,6 +28,8 @@ mod services;
 #[cfg(feature = "dns")]
 mod tests;
 #[cfg(feature = "dns")]
+mod truncation;
+#[cfg(feature = "dns")]
 mod udp;
 #[cfg(feature = "dns")]
 mod zones;

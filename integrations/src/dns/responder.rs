@@ -24,16 +24,11 @@ use super::options::{DEFAULT_DOMAIN, Settings};
 use super::preference::Preference;
 use super::response::{Response, TTL_SECONDS};
 use super::services::{Host, Records, Server, ServiceNames};
+use super::truncation::{TruncationWarnings, UDP_BYTES_MAX, client_rotation, refill, udp_bytes_max};
 use super::udp::Ends;
 use super::zones::{CONSUL_DOMAIN, ServiceName, ServiceZoneName, parse_service_name, without_datacenter};
 use crate::KnownMembers;
 use crate::node_names::NodeNames;
-
-/// The maximum size of a UDP response to a client without EDNS.
-const PLAIN_UDP_BYTES_MAX: u16 = 512;
-
-/// The maximum size of a UDP response, whatever the client offers. It limits the amplification of a forged query.
-const UDP_BYTES_MAX: u16 = 4_096;
 
 /// The step of the rotation: 2^32 divided by the golden ratio.
 ///
@@ -52,7 +47,7 @@ type OwnAddress = Box<dyn Fn() -> Option<Address> + Send + Sync>;
 /// How a request arrived, which determines the maximum size of its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
-    /// 512 bytes, or the client's EDNS size up to 4,096 bytes.
+    /// 512 bytes, or the client's EDNS size. An unknown client gets at most 4,096 bytes.
     Udp,
     /// 65,535 bytes.
     Tcp,
@@ -66,6 +61,7 @@ pub struct Responder {
     /// Unset until the node has started.
     sources: OnceLock<Sources>,
     rotation: AtomicU32,
+    truncations: TruncationWarnings,
     /// Whether answers omit degraded instances. An edit of `--services-dir` can change it.
     pub(super) only_passing: OnceLock<Arc<AtomicBool>>,
     /// The queue of refused clients for the node's event log.
@@ -105,6 +101,7 @@ impl Responder {
             only_passing: OnceLock::new(),
             refused: OnceLock::new(),
             rotation: AtomicU32::new(0),
+            truncations: TruncationWarnings::new(),
             counters: Arc::default(),
         }
     }
@@ -182,8 +179,9 @@ impl Responder {
             _ => None,
         };
         let offered = request.as_ref().and_then(|request| request.edns.as_ref());
+        let (client_ip, offered_bytes) = (client.ip().to_canonical(), offered.map_or(0, Edns::max_payload));
         let bytes_max = match transport {
-            Transport::Udp => offered.map_or(0, Edns::max_payload).clamp(PLAIN_UDP_BYTES_MAX, UDP_BYTES_MAX),
+            Transport::Udp => udp_bytes_max(client_ip, offered_bytes, &self.settings.allowed),
             Transport::Tcp => u16::MAX,
         };
         let edns = offered.map(|offered| {
@@ -192,7 +190,8 @@ impl Responder {
             edns
         });
         let mut buffer = Vec::new();
-        let mut response = Response::new(&mut buffer, &header.metadata, question, edns, bytes_max).ok()?;
+        let mut response =
+            Response::new(&mut buffer, &header.metadata, question, edns, bytes_max, client_ip).ok()?;
         let code = match question {
             _ if !self.admit(client) => ResponseCode::Refused,
             _ if header.metadata.op_code != OpCode::Query => ResponseCode::NotImp,
@@ -209,6 +208,11 @@ impl Responder {
         }
         if response.is_truncated() {
             count(&self.counters.truncations);
+            if let Some(question) = question.filter(|_| transport == Transport::Udp)
+                && let Some(text) = self.truncations.take(&question.name, client_ip, offered_bytes, bytes_max)
+            {
+                tracing::warn!("{text}");
+            }
         }
         response.finish(code).ok()?;
         Some(buffer)
@@ -349,7 +353,7 @@ impl Responder {
         response: &mut Response<'_>,
     ) -> ResponseCode {
         if kind == RecordType::SRV {
-            self.add_srv_records(rotated(&records.servers, self.next_rotation()).cloned(), response);
+            self.add_srv_records(|rotation| rotated(&records.servers, rotation).cloned(), response);
         } else if !records.addresses.is_empty() {
             self.add_records(&records.addresses, kind, response);
         } else if let Some(alias) = rotated(&records.aliases, self.next_rotation()).next()
@@ -371,12 +375,11 @@ impl Responder {
 
     /// Adds the records of type `kind` for `sorted`, until the response is full.
     fn add_records(&self, sorted: &[SocketAddr], kind: RecordType, response: &mut Response<'_>) {
-        let rotation = self.next_rotation();
         let server =
             |socket: &SocketAddr| Server { host: Host::Ip(socket.ip()), port: socket.port(), weight: 1 };
         let (v4, v6) = by_family(sorted);
         let family = match kind {
-            RecordType::SRV => return self.add_srv_records(rotated(sorted, rotation).map(server), response),
+            RecordType::SRV => return self.add_srv_records(|it| rotated(sorted, it).map(server), response),
             RecordType::A => v4,
             RecordType::AAAA => v6,
             // RFC 8482 allows one type as the answer to ANY.
@@ -384,30 +387,50 @@ impl Responder {
             RecordType::ANY => v4,
             _ => return,
         };
-        for ip in rotated_ips(family, rotation).take(self.settings.addresses_max) {
-            if !response.add_answer(&address_data(ip)) {
-                break;
-            }
+        let records =
+            |rotation| rotated_ips(family, rotation).take(self.settings.addresses_max).map(address_data);
+        let (start, rotation) = (response.mark(), self.next_rotation());
+        if !records(rotation).all(|record| response.add_answer(&record)) {
+            refill(response, start, records(self.stable_rotation(response)), rotation);
         }
     }
 
-    /// Adds an SRV record for each of the rotated, sorted `servers`, and then the addresses of their targets.
-    fn add_srv_records(&self, servers: impl Iterator<Item = Server>, response: &mut Response<'_>) {
+    /// Returns the rotation that selects the records for the client of a truncated `response`.
+    fn stable_rotation(&self, response: &Response<'_>) -> u32 {
+        // The local clients of all peers have the same address.
+        let own = || (self.sources.get()?.own_address)().filter(|_| response.client.is_loopback());
+        client_rotation(own().map_or(response.client, Address::ip))
+    }
+
+    /// Adds an SRV record for each of the sorted `servers` at a rotation, and then the addresses of their targets.
+    fn add_srv_records<I: Iterator<Item = Server>>(
+        &self,
+        servers: impl Fn(u32) -> I,
+        response: &mut Response<'_>,
+    ) {
+        let target_of = |host| match host {
+            Host::Name(name) => (name, None),
+            Host::Ip(ip) => (self.name_below(&[&ip_label(ip), "addr"]), Some(ip)),
+        };
+        let record = |weight, port, target| RData::SRV(SRV::new(SRV_PRIORITY, weight, port, target));
+        let (start, rotation) = (response.mark(), self.next_rotation());
         let mut targets = Vec::<(Name, IpAddr)>::new();
-        for Server { host, port, weight } in servers {
-            let target = match host {
-                Host::Name(name) => name,
-                Host::Ip(ip) => {
-                    let target = self.name_below(&[&ip_label(ip), "addr"]);
-                    // The servers of one address are adjacent, unless the rotation has split them.
-                    if [targets.first(), targets.last()].iter().flatten().all(|(_, other)| *other != ip) {
-                        targets.push((target.clone(), ip));
-                    }
-                    target
-                }
-            };
-            if !response.add_answer(&RData::SRV(SRV::new(SRV_PRIORITY, weight, port, target))) {
-                return;
+        for Server { host, port, weight } in servers(rotation) {
+            let (target, ip) = target_of(host);
+            // The servers of one address are adjacent, unless the rotation has split them.
+            if let Some(ip) = ip
+                && [targets.first(), targets.last()].iter().flatten().all(|(_, other)| *other != ip)
+            {
+                targets.push((target.clone(), ip));
+            }
+            if !response.add_answer(&record(weight, port, target)) {
+                let stable = servers(self.stable_rotation(response));
+                return refill(
+                    response,
+                    start,
+                    stable.map(|it| record(it.weight, it.port, target_of(it.host).0)),
+                    rotation,
+                );
             }
         }
         for (target, ip) in targets {

@@ -1,5 +1,7 @@
 //! Encodes a response record by record, so that no record is built that the size limit would then discard.
 
+use std::net::IpAddr;
+
 use hickory_server::proto::ProtoError;
 use hickory_server::proto::op::{Edns, Header, HeaderCounts, Metadata, Query, ResponseCode};
 use hickory_server::proto::rr::{DNSClass, Name, RData, Record};
@@ -25,6 +27,14 @@ pub(super) struct Response<'a> {
     bytes_max: usize,
     /// The target of the last CNAME record, to which further answers belong.
     alias: Option<Name>,
+    pub(super) client: IpAddr,
+}
+
+/// A place between two answers.
+#[derive(Clone, Copy)]
+pub(super) struct Mark {
+    offset: usize,
+    answers: u16,
 }
 
 impl<'a> Response<'a> {
@@ -35,6 +45,7 @@ impl<'a> Response<'a> {
         question: Option<&Query>,
         edns: Option<Edns>,
         bytes_max: u16,
+        client: IpAddr,
     ) -> Result<Self, ProtoError> {
         let counts = HeaderCounts { queries: u16::from(question.is_some()), ..HeaderCounts::default() };
         let header = Header { metadata: Metadata::response_from_request(request), counts };
@@ -44,7 +55,7 @@ impl<'a> Response<'a> {
             question.emit(&mut encoder)?;
         }
         let bytes_max = usize::from(bytes_max) - if edns.is_some() { OPT_BYTES } else { 0 };
-        Ok(Response { encoder, header, edns, bytes_max, alias: None })
+        Ok(Response { encoder, header, edns, bytes_max, alias: None, client })
     }
 
     /// Adds a record for the question's name, or for its alias after a CNAME record. If the record does not fit, sets the
@@ -84,6 +95,17 @@ impl<'a> Response<'a> {
         let fits = self.append(|encoder| Record::from_rdata(name, TTL_SECONDS, data).emit(encoder));
         self.header.counts.additionals += u16::from(fits);
         fits
+    }
+
+    pub(super) fn mark(&self) -> Mark {
+        Mark { offset: self.encoder.offset(), answers: self.header.counts.answers }
+    }
+
+    /// Removes the answers after `mark`. The truncation flag stays.
+    pub(super) fn rewind(&mut self, mark: Mark) {
+        self.encoder.set_offset(mark.offset);
+        self.encoder.trim();
+        self.header.counts.answers = mark.answers;
     }
 
     pub(super) fn has_alias(&self) -> bool {

@@ -20,7 +20,7 @@ use crate::common::{DEADLINE, TestCluster, wait_for_success, wait_until};
 use crate::tool;
 
 /// Starts a web server that answers with `name`, and returns its port.
-fn serve(ip: IpAddr, name: &'static str) -> u16 {
+fn serve(ip: IpAddr, name: impl std::fmt::Display + Send + 'static) -> u16 {
     let listener = TcpListener::bind((ip, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
@@ -87,6 +87,27 @@ fn haproxy_follows_the_instances_over_tcp() {
     follows_the_instances(|config| {
         config.replace("local 127", "local tcp@127").replace("size 4096", "size 65535")
     });
+}
+
+/// The SRV records of 120 instances need more than 4,096 bytes, and HAProxy does not repeat a truncated query over TCP.
+#[test]
+fn haproxy_uses_every_instance_of_a_large_service_over_udp() {
+    let mut cluster = TestCluster::form_seeds(1, "--dns 0");
+    let services: Vec<_> =
+        (0..120).map(|number| format!("--service web:{},id=w{number}", serve(cluster.ip, number))).collect();
+    add_peer(&mut cluster, &services.join(" "));
+    let files = tempfile::tempdir().unwrap();
+    let (front, config) = (files.path().join("front"), files.path().join("haproxy.cfg"));
+    let text = include_str!("../../../../deploy/haproxy-dns.cfg")
+        .replace("size 4096", "size 8192")
+        .replace("web 20", "web 130")
+        .replace("127.0.0.1:8600", &cluster.server_address(0, "dns").to_string())
+        .replace("127.0.0.1:8000", front.to_str().unwrap());
+    std::fs::write(&config, text).unwrap();
+    let _haproxy = NodeProcess::spawn(tool("haproxy").arg("-f").arg(&config).stderr(Stdio::null())).unwrap();
+    // Round robin visits each server once in 120 requests only if no server comes or goes.
+    let expected: BTreeSet<_> = (0..120).map(|number| Some(number.to_string())).collect();
+    wait_until("every instance", || (0..120).map(|_| fetch(&front)).collect::<BTreeSet<_>>() == expected);
 }
 
 /// An HAProxy that is restarted between two requests whenever its configuration has changed.

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use super::addresses::{Endpoint, by_family, rotated_ips};
 use super::options::Settings;
+use super::udp::Ends;
 use super::{Responder, Transport, service_ports, service_query};
 use crate::KnownMembers;
 
@@ -216,7 +217,7 @@ fn leader_name_follows_the_election() {
 fn response_fills_the_offered_size_and_is_marked_as_truncated() {
     let responder = web_farm(1_000);
     for kind in [A, SRV] {
-        for (offered, limit) in [(None, 512), (Some(1_232), 1_232), (Some(60_000), 4_096)] {
+        for (offered, limit) in [(None, 512), (Some(1_232), 1_232), (Some(8_192), 8_192)] {
             let (response, size) =
                 exchange(&responder, &query("web.service.coterie", kind, offered), Transport::Udp);
             assert!(
@@ -232,6 +233,30 @@ fn response_fills_the_offered_size_and_is_marked_as_truncated() {
     }
     let (response, _) = exchange(&web_farm(2_000), &query("web.service.coterie", SRV, None), Transport::Tcp);
     assert!(response.metadata.truncation && response.answers.len() > 1_000);
+}
+
+#[test]
+fn remote_client_gets_a_limited_and_stable_part_of_a_large_service() {
+    let nodes = [web_farm(1_000), web_farm(1_000)];
+    for kind in [A, SRV] {
+        let ask_from = |node: &Responder, host: u8| {
+            let ends = Ends { client: ([10, 0, 0, host], 53).into(), asked: [10, 0, 0, 200].into() };
+            let request = query("web.service.coterie", kind, Some(60_000)).to_vec().unwrap();
+            let bytes = node.respond_to(ends, &request, Transport::Udp).unwrap();
+            let response = Message::from_vec(&bytes).unwrap();
+            assert!(
+                response.metadata.truncation && (4_036..=4_096).contains(&bytes.len()),
+                "{}",
+                bytes.len()
+            );
+            response.answers.iter().map(|record| record.data.to_string()).collect::<Vec<_>>()
+        };
+        let repeated: Vec<_> = (0..8).map(|count| ask_from(&nodes[count % 2], 1)).collect();
+        assert_eq!(repeated.iter().map(BTreeSet::from_iter).collect::<BTreeSet<_>>().len(), 1);
+        assert!(repeated.iter().any(|answers| answers[0] != repeated[0][0]), "the order still rotates");
+        let served: BTreeSet<_> = (1..=100).flat_map(|host| ask_from(&nodes[0], host)).collect();
+        assert!(served.len() > 950, "the clients together use {} instances", served.len());
+    }
 }
 
 #[test]
