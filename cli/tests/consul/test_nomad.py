@@ -50,10 +50,11 @@ class Nomad(ClusterTest):
     def nomad(self, method, path, body=None):
         return request(self.port, method, f"/v1/{path}", body).json()
 
-    def deploy(self, version):
+    def deploy(self, version, check_options=()):
         # Nomad's tasks outlive it, so the backend has a time limit.
         command = ["120", sys.executable, str(self.backend), "${NOMAD_PORT_http}", version, str(self.status)]
         check = {"Type": "http", "Path": "/health", "Interval": SECOND, "Timeout": 30 * SECOND}
+        check.update(check_options)
         group = {
             "Name": "web",
             "Networks": [{"DynamicPorts": [{"Label": "http"}]}],
@@ -82,3 +83,23 @@ class Nomad(ClusterTest):
         self.wait_for("the deregistration", lambda: self.two.get(f"catalog/service/{SERVICE}"), [])
         states = lambda: {it["ClientStatus"] for it in self.nomad("GET", "allocations")}  # noqa: E731
         self.wait_for("the end of the tasks", states, {"complete"})
+
+    def test_hold_for_flapping_restarts_no_task(self):
+        self.backend, self.status = self.programs.write("backend.py", BACKEND), self.programs.write("status", "200")
+        self.start_nomad()
+        self.deploy("v1", {"CheckRestart": {"Limit": 10, "Grace": SECOND}})
+        self.wait_for("the deployment", self.deployment, (0, "successful"))
+        # The only instance of a service would skip its hold.
+        self.two.put("agent/service/register", {"Name": SERVICE, "ID": "spare", "Port": 1})
+        statuses = lambda: [it["Status"] for it in self.one.get("agent/checks").values()]  # noqa: E731
+        available = lambda: len(self.two.get(f"health/service/{SERVICE}?passing"))  # noqa: E731
+        # The fifth failure is held for 20 s, which is twice Nomad's limit.
+        for _ in range(5):
+            self.wait_for("both instances", available, 2)
+            for code, status in ("503", "critical"), ("200", "passing"):
+                self.programs.write("status.new", code).replace(self.status)
+                self.wait_for(f"a {status} check", statuses, [status])
+        self.assertEqual(available(), 1)
+        self.wait_for("the end of the hold", available, 2)
+        (allocation,) = self.nomad("GET", "allocations")
+        self.assertEqual(allocation["TaskStates"]["web"]["Restarts"], 0)

@@ -63,6 +63,35 @@ fn separate_check_outlives_a_registration_unless_that_replaces_it() {
     assert_summary(at, "id/v:1", 404, "no service");
 }
 
+/// Nomad restarts a task whose check stays critical in `agent/checks`.
+#[test]
+fn agent_shows_a_passing_probe_during_its_hold() {
+    let fixture = Fixture::start(&[], &CONSUL);
+    let at = fixture.cluster.server_address(PEER, "consul");
+    let backend = Backend::start(fixture.cluster.ip, 200);
+    let url = format!("http://{}/up", backend.address);
+    let check = json!({"id": "up", "http": url, "interval": "100ms", "timeout": "30s", "rise": 1, "fall": 1});
+    super::register(fixture.http(), "a", &json!({"service": "web", "port": 80, "checks": [check]}));
+    // The only instance of a service would skip its hold.
+    super::register(fixture.http(), "b", &json!({"service": "web", "port": 81}));
+    let summary = || {
+        let body = get(at, "/v1/agent/health/service/id/a").2;
+        serde_json::from_str::<serde_json::Value>(&body).unwrap()
+    };
+    // The fifth failure is held for 20 s.
+    for failure in 1..=5 {
+        fixture.wait_for(&["a healthy", "b healthy"]);
+        backend.set_status(503);
+        fixture.wait_for(&["a unhealthy", "b healthy"]);
+        assert_eq!(summary()["AggregatedStatus"], "critical", "failure {failure}");
+        backend.set_status(200);
+    }
+    wait_until("a pass", || summary()["AggregatedStatus"] == "passing");
+    let check = &json(at, "/v1/agent/checks")["up"];
+    assert!(check["Status"] == "passing" && check["Output"].as_str().unwrap().contains("held"), "{check}");
+    fixture.wait_for(&["a unhealthy", "b healthy"]);
+}
+
 #[test]
 fn agent_lists_its_services_checks_and_maintenance() {
     let fixture = Fixture::start(&CONSUL, &[&CONSUL[..], &["--service", "db:9"]].concat());

@@ -59,6 +59,8 @@ pub(super) enum Cause {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CheckResult {
     pub(super) health: Health,
+    /// The health without a hold for flapping.
+    pub(super) measured: Health,
     /// Whether the probe or report has failed. A check that passes can still be held unhealthy.
     pub(super) has_failed: bool,
     pub(super) output: String,
@@ -69,6 +71,7 @@ impl CheckResult {
     pub(super) fn new(health: Health, output: impl Into<String>) -> Self {
         CheckResult {
             health,
+            measured: health,
             has_failed: health == Health::Unhealthy,
             output: output.into(),
             cause: Cause::Report,
@@ -81,6 +84,9 @@ impl CheckResult {
 pub(crate) struct Check {
     pub(crate) definition: Arc<CheckDefinition>,
     pub(crate) health: Health,
+    /// The health without a hold for flapping. A hold only keeps traffic away, so it must not make a supervisor restart
+    /// the service.
+    pub(crate) measured: Health,
     /// The text of the last result.
     pub(crate) output: String,
     /// The cause of the last change of `health`. Later results leave it alone, so they cause no update.
@@ -108,6 +114,7 @@ impl Check {
         definition.is_consul_request = false;
         Ok(Check {
             health,
+            measured: health,
             failing_since: (definition.ttl.is_some() && health == Health::Unhealthy).then_some(now),
             expires_at: definition.ttl.map_or(Instant::NEVER, |Time(ttl)| now + ttl),
             definition: Arc::new(definition),
@@ -166,7 +173,7 @@ impl Check {
             && own.script == other.script
         {
             self.failing_since = old.failing_since.map(|since| since.max(self.registered_at));
-            (self.health, self.cause) = (old.health, old.cause);
+            (self.health, self.measured, self.cause) = (old.health, old.measured, old.cause);
             self.output.clone_from(&old.output);
             if let Some((Time(ttl), Time(old_ttl))) = own.ttl.zip(other.ttl) {
                 self.expires_at = Instant::START + (old.expires_at + ttl).since(Instant::START + old_ttl);
@@ -184,7 +191,7 @@ impl Check {
 
     /// Records a result. A long output is cut off.
     pub(super) fn set_result(&mut self, now: Instant, result: &CheckResult) {
-        let CheckResult { health, has_failed, output, cause } = result;
+        let CheckResult { health, measured, has_failed, output, cause } = result;
         if matches!(self.cause, Cause::NoResult | Cause::Starting) {
             self.cause =
                 if *cause == Cause::Probe(FailureKind::NoConnection) { Cause::Starting } else { *cause };
@@ -193,7 +200,7 @@ impl Check {
         }
         let since = self.failing_since.unwrap_or(now).min(now);
         self.failing_since = (*has_failed && *health == Health::Unhealthy).then_some(since);
-        self.health = *health;
+        (self.health, self.measured) = (*health, *measured);
         output[..output.floor_char_boundary(CHECK_OUTPUT_BYTES_MAX)].clone_into(&mut self.output);
         self.restart_ttl(now);
     }

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::Health;
-use coterie_supervision::{CheckFailure, FailureKind, HealthChange, Outcome, Probed, run_script};
+use coterie_common::{Health, Instant};
+use coterie_supervision::{
+    CheckFailure, FailureKind, HealthChange, HealthTracker, Outcome, Probed, run_script,
+};
 
 use super::check::{Cause, CheckResult, Probe, Target};
 use super::id::RegistrationId::{self, Node};
@@ -12,8 +14,8 @@ use super::store::Registrations;
 
 /// Repeats a probe until the task is aborted.
 pub(super) async fn keep_probing(store: Registrations, id: RegistrationId, serial: u64, probe: Arc<Probe>) {
-    let (schedule, results) = (probe.schedule, ProbeResults::new(&probe));
-    schedule.run(ProbedCheck { store, id, serial, probe, results, last: None }).await;
+    let (schedule, results, unheld) = (probe.schedule, ProbeResults::new(&probe), UnheldResults::new(&probe));
+    schedule.run(ProbedCheck { store, id, serial, probe, results, unheld, last: None }).await;
 }
 
 struct ProbedCheck {
@@ -22,6 +24,7 @@ struct ProbedCheck {
     serial: u64,
     probe: Arc<Probe>,
     results: ProbeResults,
+    unheld: UnheldResults,
     last: Option<CheckResult>,
 }
 
@@ -57,7 +60,8 @@ impl Probed for ProbedCheck {
         } else {
             output
         };
-        let result = CheckResult { health: self.results.handle(found, change), has_failed, output, cause };
+        let (health, measured) = (self.results.handle(found, change), self.unheld.handle(found));
+        let result = CheckResult { health, measured, has_failed, output, cause };
         if self.last.as_ref() != Some(&result) {
             self.store.edit(|table, now| table.handle_probe(now, &self.id, self.serial, &result));
             self.last = Some(result);
@@ -90,5 +94,24 @@ impl ProbeResults {
             None => self.health,
         };
         self.health
+    }
+}
+
+/// Gives the health that a check would have without holds.
+pub(super) struct UnheldResults {
+    tracker: HealthTracker,
+    results: ProbeResults,
+}
+
+impl UnheldResults {
+    pub(super) fn new(probe: &Probe) -> Self {
+        let tracker = HealthTracker::without_holds(probe.schedule.rise, probe.schedule.fall);
+        UnheldResults { tracker, results: ProbeResults::new(probe) }
+    }
+
+    pub(super) fn handle(&mut self, found: Health) -> Health {
+        // Only holds depend on the time and on the other instances.
+        let change = self.tracker.handle_result(Instant::START, found != Health::Unhealthy, false);
+        self.results.handle(found, change)
     }
 }

@@ -17,7 +17,7 @@ use super::check::{Cause, Check, CheckResult};
 use super::definition::{CheckDefinition, Declaration, Declarations, Definition};
 use super::error::RegistrationError;
 use super::id::RegistrationId::{self, Node};
-use super::probing::ProbeResults;
+use super::probing::{ProbeResults, UnheldResults};
 use super::table::{OtherChecks, Report, Table};
 use crate::NodeFuture;
 
@@ -369,6 +369,18 @@ fn probe_results_follow_the_thresholds_and_hold_a_flapping_check() {
     assert_eq!(run(json!({"tcp": ":1", "fall": 3, "degraded_fall": 2}), &found), expected);
     let flapping = run(json!({"tcp": ":1", "fall": 1, "rise": 1}), &[Healthy, Unhealthy].repeat(4));
     assert_eq!(flapping[4..], [Healthy, Unhealthy, Unhealthy, Unhealthy]);
+}
+
+#[test]
+fn measured_health_follows_the_thresholds_without_a_hold() {
+    let options = json!({"tcp": ":1", "rise": 2, "fall": 2, "degraded_fall": 1});
+    let probe = Check::new(from_value(options).unwrap(), 0, Instant::START).unwrap().probe.unwrap();
+    let mut results = UnheldResults::new(&probe);
+    assert_eq!(results.handle(Healthy), Healthy);
+    for _ in 0..10 {
+        let measured = [Unhealthy, Unhealthy, Healthy, Healthy].map(|found| results.handle(found));
+        assert_eq!(measured, [Degraded, Unhealthy, Unhealthy, Healthy]);
+    }
 }
 
 #[test]

@@ -60,6 +60,7 @@ pub struct HealthTracker {
     streak: u32,
     /// How often the service has become unhealthy since it was last stable.
     failures: u32,
+    has_holds: bool,
     holds: Backoff,
     /// Whether the service had no available instance at some check since the last failed one, or at that one. The first
     /// instance that returns then does not keep the others out, and get all their traffic.
@@ -78,10 +79,16 @@ impl HealthTracker {
             state: State::Starting,
             streak: 0,
             failures: 0,
+            has_holds: true,
             holds,
             is_needed: false,
             next_skip: Instant::START,
         }
+    }
+
+    /// Like [`new`](Self::new), for a tracker that follows only the counts and never holds a service.
+    pub fn without_holds(rise: u32, fall: u32) -> Self {
+        HealthTracker { has_holds: false, ..Self::new(rise, fall) }
     }
 
     /// Returns whether no check has passed yet.
@@ -135,7 +142,11 @@ impl HealthTracker {
             self.holds.reset();
         }
         self.failures = self.failures.saturating_add(1);
-        if self.failures <= FREE_FAILURES { Duration::ZERO } else { self.holds.next_delay() }
+        if self.failures <= FREE_FAILURES || !self.has_holds {
+            Duration::ZERO
+        } else {
+            self.holds.next_delay()
+        }
     }
 }
 

@@ -63,7 +63,7 @@ impl CheckJson {
         CheckJson {
             check_id: check.id().to_owned(),
             name: check.definition.name.clone(),
-            status: status(check.health),
+            status: status(check.measured),
             notes: check.definition.notes.clone(),
             output: check.output.clone(),
             r#type: check.kind(),
@@ -121,6 +121,18 @@ impl Local {
                 json!({"Passing": passing, "Warning": definition.degraded_weight.unwrap_or(passing)});
         }
         service
+    }
+
+    /// Returns the worst result of the instance's checks and those of its `node`, without holds.
+    fn measured_health(&self, node: &Registration) -> Health {
+        let Some(registration) = &self.registration else { return self.instance.health };
+        registration
+            .checks
+            .iter()
+            .chain(&node.checks)
+            .map(|check| check.measured)
+            .max()
+            .unwrap_or(Health::Healthy)
     }
 
     fn checks(&self, node: &str) -> Vec<CheckJson> {
@@ -242,10 +254,12 @@ fn health_of(
 ) -> (Option<Summary>, Vec<Value>) {
     let node = state.node_name();
     let (of_node, is_node_draining) = (node_checks(state, &node), is_node_draining(state));
+    let own = state.http.node.registrations().and_then(|store| store.get(&Node).ok()).unwrap_or_default();
     let (mut worst, mut entries) = (None, Vec::new());
     for local in Local::all(state).into_values().filter(|local| is_selected(&local.instance)) {
         let is_draining = is_node_draining || local.instance.is_draining;
-        let summary = if is_draining { Summary::Draining } else { Summary::Checked(local.instance.health) };
+        let summary =
+            if is_draining { Summary::Draining } else { Summary::Checked(local.measured_health(&own)) };
         let checks: Vec<_> = local.checks(&node).into_iter().chain(of_node.clone()).collect();
         entries
             .push(json!({"AggregatedStatus": summary.text(), "Service": local.service(), "Checks": checks}));
