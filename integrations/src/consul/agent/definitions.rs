@@ -62,6 +62,7 @@ pub(in crate::consul) fn service_of(
     }
     fields.refuse(&["Connect", "Proxy"], "Coterie has no service mesh")?;
     fields.refuse(&["SocketPath"], "an instance listens on a port; use Address and Port")?;
+    fields.refuse(&["Ports"], "an instance has one port; register an instance for each port")?;
     // Consul ignores the case of a name when it looks up a service.
     let service = name.to_ascii_lowercase();
     let consul = ConsulFields {
@@ -390,6 +391,7 @@ mod tests {
             ("Connect", json!({"SidecarService": {}}), "no service mesh"),
             ("Kind", json!("mesh-gateway"), "no service mesh"),
             ("TaggedAddresses", json!({"wan": {"Host": "a"}}), "field TaggedAddresses: the field \"Host\""),
+            ("Ports", json!([{"Name": "http", "Port": 80, "Default": true}]), "an instance for each port"),
             ("Namespace", json!("team"), "one catalog"),
             ("Check", json!({"args": ["true"], "interval": "1s"}), "script checks are refused"),
             ("Check", json!({"UDP": "localhost:1", "Interval": "1s"}), "field UDP: this kind"),

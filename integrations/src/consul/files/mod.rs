@@ -2,6 +2,7 @@
 //!
 //! `json` and `hcl` turn a file into a `tree`. The converters of the agent's routes then read each service and check.
 
+mod durations;
 mod hcl;
 mod hcl_tokens;
 mod json;
@@ -15,7 +16,7 @@ use std::path::Path;
 
 use coterie_common::base::limits::CHECKS_PER_MEMBER_MAX;
 use coterie_common::{Health, check_catalog_name, check_instance_totals};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::agent::definitions::{Source, inner_check_of, service_of, single_check_of};
 use super::agent::fields::{Fields, Invalid, normalize};
@@ -118,7 +119,7 @@ impl Reader {
         checks.sort_by_key(|(length, _)| *length);
         let (mut objects, mut lines, mut is_numbered, mut singles) = (Vec::new(), Vec::new(), Vec::new(), 0);
         for (key_length, check) in checks {
-            let object = to_object(check.entries()?)?;
+            let object = self.check_object(path, check)?;
             let fields = Fields::new(object.clone()).map_err(|it| check.locate(it))?;
             if !fields.is_unset() {
                 // This finds the line of an error. `service_of` converts the check again, and gives it its ID.
@@ -160,11 +161,19 @@ impl Reader {
 
     fn read_single_check(&mut self, path: &Path, node: &Node) -> Result<(), Mistake> {
         let converted =
-            Fields::new(to_object(node.entries()?)?).and_then(|it| single_check_of(it, self.source));
+            Fields::new(self.check_object(path, node)?).and_then(|it| single_check_of(it, self.source));
         let (instance, check) = converted.map_err(|it| node.locate(it))?;
         self.add_check(path, node.line, &check)?;
         self.single_checks.push((origin(path, node.line), instance, check));
         Ok(())
+    }
+
+    /// Returns the fields of the check in `node`, as a request would have them.
+    fn check_object(&mut self, path: &Path, node: &Node) -> Result<Map<String, Value>, Mistake> {
+        let mut object = to_object(node.entries()?)?;
+        let notices = durations::add_units(&mut object).into_iter();
+        self.parsed.notices.extend(notices.map(|notice| format!("{}: {notice}", origin(path, node.line))));
+        Ok(object)
     }
 
     /// Validates a check, alone and among the others.
