@@ -9,7 +9,7 @@ use coterie_common::Role;
 use coterie_common::net::platform::lower_thread_priority;
 use coterie_common::net::tcp::{self, Bound};
 use coterie_common::net::{Authenticator, Failure};
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 
 use crate::consul::{ConsulCounters, ConsulSettings};
@@ -100,13 +100,13 @@ impl BoundHttp {
             let port = if tls.is_some() { Port::Https } else { Port::Http };
             let dispatcher = dispatcher.with_background(runtime.clone());
             // A client must stop its work if its renewal is late.
-            let connections = spawn_connections_thread("http")?;
+            let connections = spawn_thread("http")?;
             let _inside = connections.enter();
             connections.spawn(Server { port, tls, dispatcher }.run(tcp::adopt(listener)?));
         }
         #[cfg(unix)]
         if let Some(listener) = self.socket {
-            let connections = spawn_connections_thread("socket")?;
+            let connections = spawn_thread("socket")?;
             let _inside = connections.enter();
             let listener = tokio::net::UnixListener::from_std(listener)?;
             let dispatcher = dispatcher.with_background(runtime.clone());
@@ -121,7 +121,7 @@ impl BoundHttp {
         if let Some((listener, settings)) = self.consul {
             tracing::info!("--consul listens at {}", listener.local_addr()?);
             // Proxies must not wait for a thread of low priority to learn of a death, and a late update fails a TTL check.
-            let runtime = spawn_connections_thread("consul")?;
+            let runtime = spawn_thread("consul")?;
             let _inside = runtime.enter();
             consul = Some((listener.local_addr()?, runtime.clone()));
             let api = settings.start(phase.subscribe(), Arc::clone(&consul_counters));
@@ -225,22 +225,22 @@ impl Integrations {
         let known = Arc::new(watch::Sender::new(KnownMembers::default()));
         let hooks = Arc::new(HookHealth::default());
         let consul_runtime = self.http.as_ref().and_then(|http| Some(http.consul.as_ref()?.1.clone()));
+        let has_hooks = !self.view_hooks.is_idle() || self.on_death.is_some();
+        // A command inherits its thread's priority, and must meet its timeout on a busy host too. Each of these threads also
+        // blocks on the disk, so it serves nothing else.
         if !self.view_hooks.is_idle() {
-            // Use a separate thread, so that a slow disk does not delay HTTP requests.
-            spawn_thread(
-                "keeper",
-                new_runtime()?,
-                self.view_hooks.follow(known.subscribe(), Arc::clone(&hooks)),
-            )?;
+            spawn_thread("keeper")?.spawn(self.view_hooks.follow(known.subscribe(), Arc::clone(&hooks)));
         }
         if let Some(command) = self.on_death {
-            spawn_thread(
-                "on-death",
-                new_runtime()?,
-                command.follow(auth.clone(), Arc::clone(&node), known.subscribe(), Arc::clone(&hooks)),
-            )?;
+            let work = command.follow(auth.clone(), Arc::clone(&node), known.subscribe(), Arc::clone(&hooks));
+            spawn_thread("on-death")?.spawn(work);
         }
         let dns_runtime = self.dns.as_ref().map(|dns| dns.serve(&node, known.subscribe()));
+        // DNS, `--consul` and the hooks must not wait for a thread of low priority to learn of a death.
+        let urgent_runtime = match dns_runtime.or(consul_runtime) {
+            None if has_hooks => Some(spawn_thread("view")?),
+            runtime => runtime,
+        };
         let runtime = match self.http {
             Some(RunningHttp {
                 runtime,
@@ -267,48 +267,33 @@ impl Integrations {
                 )));
                 runtime
             }
-            None => dns_runtime.clone().map_or_else(spawn_integrations_thread, Ok)?,
+            None => urgent_runtime.clone().map_or_else(spawn_integrations_thread, Ok)?,
         };
         let (warned, commands) = (Arc::clone(&node), hooks.commands.clone());
         runtime.spawn(async move { hooks.warn(&*warned).await });
-        // The answers of DNS and of `--consul` must not wait for a thread of low priority to learn of a death.
-        dns_runtime.or(consul_runtime).unwrap_or(runtime).spawn(async move { node.follow(known).await });
+        urgent_runtime.unwrap_or(runtime).spawn(async move { node.follow(known).await });
         Ok(commands)
     }
 }
 
-fn new_runtime() -> io::Result<Runtime> {
-    Builder::new_current_thread().enable_all().build()
-}
-
-/// Starts the thread that serves HTTP and follows the node's view. It runs until the process exits.
+/// Starts the thread of low priority that produces the HTTP responses.
 fn spawn_integrations_thread() -> io::Result<Handle> {
-    let runtime = new_runtime()?;
-    let handle = runtime.handle().clone();
-    spawn_thread("integrations", runtime, std::future::pending())?;
-    Ok(handle)
+    // Announcing a death must not take CPU from the nodes that are still detecting it.
+    spawn_runtime("integrations", lower_thread_priority)
 }
 
-/// Starts a thread called `name` that reads and writes the connections of one port. It keeps the normal priority.
-fn spawn_connections_thread(name: &str) -> io::Result<Handle> {
-    let runtime = new_runtime()?;
-    let handle = runtime.handle().clone();
-    let thread = std::thread::Builder::new().name(name.to_owned());
-    thread.spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-    Ok(handle)
+/// Starts a thread called `name` that keeps the normal priority.
+fn spawn_thread(name: &str) -> io::Result<Handle> {
+    spawn_runtime(name, || {})
 }
 
-/// Runs `work` in a new low-priority thread called `name`.
-fn spawn_thread(
-    name: &str,
-    runtime: Runtime,
-    work: impl Future<Output = ()> + Send + 'static,
-) -> io::Result<()> {
-    let thread = std::thread::Builder::new().name(name.to_owned());
-    let spawned = thread.spawn(move || {
-        // Announcing a death must not take CPU from the nodes that are still detecting it.
-        lower_thread_priority();
-        runtime.block_on(work);
-    });
-    spawned.map(drop)
+/// Starts a thread that calls `prepare`, and then runs the tasks of the returned runtime until the process exits.
+fn spawn_runtime(name: &str, prepare: fn()) -> io::Result<Handle> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let handle = runtime.handle().clone();
+    std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        prepare();
+        runtime.block_on(std::future::pending::<()>());
+    })?;
+    Ok(handle)
 }

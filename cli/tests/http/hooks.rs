@@ -29,6 +29,25 @@ fn failing_hook_warns_until_it_succeeds() {
 }
 
 #[test]
+fn commands_of_hooks_keep_the_priority_of_the_node() {
+    let files = tempfile::tempdir().unwrap();
+    let at = |name: &str| files.path().join(name).display().to_string();
+    let hooks = ["--on-event", "--on-file-change", "--on-death"];
+    let mut options = Vec::from(["--http", "0", "--hosts-file", &at("hosts")].map(str::to_owned));
+    options.extend(hooks.iter().flat_map(|hook| [(*hook).to_owned(), format!("nice >>{}", at(hook))]));
+    let mut cluster = TestCluster::prepare(1, 2, &Vec::from_iter(options.iter().map(String::as_str)), &[]);
+    cluster.start_all();
+    let own = String::from_utf8(std::process::Command::new("nice").output().unwrap().stdout).unwrap();
+    let read = |hook: &str| std::fs::read_to_string(at(hook)).unwrap_or_default();
+    wait_until("a view at the hooks", || !read("--on-event").is_empty());
+    cluster.kill(1);
+    for hook in hooks {
+        wait_until(hook, || read(hook).ends_with('\n'));
+        assert!(read(hook).starts_with(&own), "{hook}: {}", read(hook));
+    }
+}
+
+#[test]
 fn file_hook_runs_only_for_new_text_and_may_finish_at_a_stop() {
     let files = tempfile::tempdir().unwrap();
     let directory = files.path().display();

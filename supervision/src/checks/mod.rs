@@ -36,8 +36,8 @@ pub use schedule::{Outcome, Probed, Schedule};
 
 /// Starts the thread for health checks, which runs until the process exits.
 ///
-/// Starting a command can block, which on the node's thread would get the member removed. Unlike the other
-/// integrations, the thread keeps its priority, so that a busy host does not make checks time out.
+/// Starting a command can block, which on the node's thread would get the member removed. The thread
+/// keeps the normal priority, so that a busy host does not make checks time out.
 pub fn spawn_checks_thread() -> io::Result<Handle> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
