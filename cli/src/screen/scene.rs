@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use coterie_common::base::log_event::escape_controls;
 use ratatui_core::buffer::Buffer;
 use ratatui_core::layout::Rect;
 use ratatui_core::style::{Color, Modifier, Style};
@@ -113,7 +114,10 @@ impl Scene {
 }
 
 /// Draws `line` in `row`. Marks truncation with an ellipsis, because a truncated port looks like another port.
+///
+/// Every text on the screen passes through here. ratatui drops control characters, but not the marks that reorder text.
 pub(super) fn draw_line(line: &Line<'_>, row: Rect, buffer: &mut Buffer) {
+    let line = Line::styled(escape_controls(&line.to_string()).into_owned(), line.style);
     if line.width() <= usize::from(row.width) {
         return line.render(row, buffer);
     }
@@ -153,6 +157,14 @@ mod tests {
     fn dashboard(rows: usize) -> Dashboard {
         let rows = (1..=rows).map(|row| format!("p{row}")).collect();
         Dashboard { alarm: None, head: vec!["all agree".to_owned(), "node".to_owned()], rows }
+    }
+
+    #[test]
+    fn marks_in_any_part_of_a_dashboard_stay_text() {
+        let text = || "a\u{202e}b\u{2028}".to_owned();
+        let dashboard = Dashboard { alarm: Some(text()), head: vec![text(), text()], rows: vec![text()] };
+        let seen = drawn(&mut Scene::default(), &dashboard);
+        assert_eq!(seen.iter().filter(|line| line.contains(r"a\u202eb\u2028")).count(), 4, "{seen:?}");
     }
 
     #[test]
