@@ -28,7 +28,7 @@ as_root() {
 install_debian() {
   [ "$(dpkg-query --show --showformat '${db:Status-Status}\n' "$@" 2>&1 | sort -u)" != installed ] || return 0
   as_root flock --close /run/lock/coterie-ci env DEBIAN_FRONTEND=noninteractive \
-    sh -c 'apt-get update -qq && apt-get install -qq -y --no-install-recommends "$@"' sh "$@" >/dev/null
+    sh -c 'apt-get update -qq && apt-get install -qq -y --no-install-recommends -o Dpkg::Options::=--force-confold "$@"' sh "$@" >/dev/null
 }
 
 # install_conda NAME: installs the programs of .ci/conda-NAME.txt from conda-forge into target/NAME.
