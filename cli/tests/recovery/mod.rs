@@ -6,4 +6,5 @@ mod directories;
 mod divergence;
 mod first_epoch;
 mod force_new_cluster;
+mod lost_storage;
 mod restore;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use coterie_common::net::Authenticator;
 use coterie_common::net::departures::Departures;
+use coterie_common::net::storage_watch::STORAGE_CHECK_INTERVAL;
 use coterie_common::wire::message::ClusterId;
 use coterie_common::{Ended, Epoch, MemberId, Tags};
 use serde_json::Value;
@@ -79,12 +80,15 @@ impl DeathCommand {
             } else {
                 self.handle_deaths(SeedClient { auth: &auth, node: &*node }, epoch, &health.commands).await
             };
+            let result =
+                result.and_then(|()| self.lost_checkpoint().map_or(Ok(()), |done| self.rewrite(done)));
             let result = result.map_err(|reason| format!("{reason}; later deaths stay queued"));
             health.record(&hook, &result);
             if result.is_ok() {
                 seen = Some(latest.cursor());
-                if known.changed().await.is_err() {
-                    return;
+                tokio::select! {
+                    changed = known.changed() => if changed.is_err() { return },
+                    () = self.until_checkpoint_is_lost() => {}
                 }
             } else if known.has_changed().is_err() {
                 return;
@@ -153,6 +157,22 @@ impl DeathCommand {
         self.quiet_through = before;
         self.write(Checkpoint::at(record, before))?;
         Ok(before)
+    }
+
+    /// Returns the checkpoint if its file is gone. A restarted node would then skip the deaths of its downtime.
+    fn lost_checkpoint(&self) -> Option<Checkpoint> {
+        self.done.filter(|_| self.file.as_ref().is_some_and(|file| !file.exists()))
+    }
+
+    async fn until_checkpoint_is_lost(&self) {
+        while self.lost_checkpoint().is_none() {
+            sleep(STORAGE_CHECK_INTERVAL).await;
+        }
+    }
+
+    fn rewrite(&mut self, done: Checkpoint) -> Result<(), String> {
+        self.write(done)
+            .inspect(|()| tracing::warn!("--on-death-file was gone, so this node has written it again"))
     }
 
     fn write(&mut self, done: Checkpoint) -> Result<(), String> {

@@ -11,10 +11,11 @@ use coterie_common::health::warnings::{
     REGISTRATIONS_EDIT_MOVED, REGISTRATIONS_NOT_SAVED, UNHEALTHY_REGISTRATIONS,
 };
 use coterie_common::net::Failure;
+use coterie_common::net::storage_watch::STORAGE_CHECK_INTERVAL;
 use coterie_supervision::spawn_checks_thread;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, spawn_blocking};
-use tokio::time::{sleep, timeout_at};
+use tokio::time::{sleep, timeout, timeout_at};
 
 use super::InstanceHost;
 use super::capacity::stale_warning;
@@ -27,6 +28,9 @@ use super::table::Table;
 
 /// The delay after a failed write of the file.
 const SAVE_RETRY: Duration = Duration::from_secs(1);
+
+/// The time after which a write of the file counts as stalled. A request waits as long for it.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 /// The time between two looks at the causes of a health warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
@@ -165,29 +169,50 @@ async fn await_decision(store: Registrations, id: RegistrationId, serial: u64) {
     store.edit(|table, _| table.handle_decision(&id, serial, result));
 }
 
-/// Writes the file after each change. The changes made during one write share the next.
+/// Writes the file after each change, and when it is gone. The changes made during one write share the next.
 async fn keep_saving(store: Registrations, file: Arc<RegistrationsFile>, saved: watch::Sender<SaveProgress>) {
     let mut changes = store.changes();
     loop {
         let SaveProgress { revision, error: last_error, failures } = saved.borrow().clone();
         let changed = async { drop(changes.wait_for(|()| store.table().revision != revision).await) };
         match last_error {
-            None => changed.await,
-            Some(_) => drop(tokio::time::timeout(SAVE_RETRY, changed).await),
+            None => tokio::select! {
+                () = changed => {}
+                () = until_lost(&file) => tracing::warn!("{}", file.error("the file is gone; writing it again")),
+            },
+            Some(_) => drop(timeout(SAVE_RETRY, changed).await),
         }
         let (revision, instances) = {
             let table = store.table();
             (table.revision, table.to_saved(store.0.clock.now(), wall()))
         };
-        let file = Arc::clone(&file);
-        let host = Arc::clone(&store.0.host);
+        let (own_file, host) = (Arc::clone(&file), Arc::clone(&store.0.host));
         let on_edit = move |copy| drop(tokio::spawn(warn_of_edit(host, copy)));
-        let written = spawn_blocking(move || file.write(instances, on_edit)).await;
+        let mut writing = spawn_blocking(move || own_file.write(instances, on_edit));
+        let mut warned = last_error;
+        let written = match timeout(STALLED_AFTER, &mut writing).await {
+            Ok(written) => written,
+            Err(_) => {
+                warned = Some(file.error("a write has stalled; check the disk"));
+                store.0.host.set_warning((&REGISTRATIONS_NOT_SAVED).into(), warned.clone()).await;
+                writing.await
+            }
+        };
         let error = written.unwrap_or_else(|error| Err(error.to_string())).err();
         let failures = failures + u64::from(error.is_some());
         saved.send_replace(SaveProgress { revision, error: error.clone(), failures });
-        if error != last_error {
+        if error != warned {
             store.0.host.set_warning((&REGISTRATIONS_NOT_SAVED).into(), error).await;
+        }
+    }
+}
+
+async fn until_lost(file: &Arc<RegistrationsFile>) {
+    loop {
+        sleep(STORAGE_CHECK_INTERVAL).await;
+        let file = Arc::clone(file);
+        if spawn_blocking(move || file.is_lost()).await.unwrap_or_default() {
+            return;
         }
     }
 }

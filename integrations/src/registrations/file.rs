@@ -203,6 +203,12 @@ impl RegistrationsFile {
         Ok(())
     }
 
+    /// Returns whether the file is gone, although this process has read or written it. This blocks.
+    pub(super) fn is_lost(&self) -> bool {
+        let was_there = !self.known.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+        was_there && !self.path.is_file()
+    }
+
     /// Returns the paths that the copies of edited files can have.
     pub(super) fn copy_paths(&self) -> impl Iterator<Item = PathBuf> {
         (1..=EDITED_COPIES_MAX).map(|number| self.path.with_added_extension(format!("edited-{number}")))

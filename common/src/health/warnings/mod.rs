@@ -176,6 +176,17 @@ kinds! {
         is_urgent: true,
     }
 
+    STORE_LOST {
+        key: "this seed's store is gone, so a restart would lose its data",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "The data directory or its store was deleted, moved or replaced. The seed still works with \
+                  the open file.",
+        remedy: "Run `coterie backup save` now, and restart no seed before that. Then [replace each such \
+                 seed](../operate/recovery.md#a-running-seeds-store-is-gone).",
+        is_urgent: true,
+    }
+
     CONNECTION_LIMIT {
         key: "connection limit reached",
         nodes: Nodes::Seeds,
@@ -362,9 +373,21 @@ kinds! {
         key: "the registrations are not saved",
         nodes: Nodes::Peers,
         detail: Detail::Private,
-        meaning: "The peer cannot write `--registrations-file`, or the file was damaged. A restart would \
-                  lose the latest changes.",
-        remedy: "Free disk space, or repair or remove the file. The peer retries every second.",
+        meaning: "The peer cannot write `--registrations-file`, a write has stalled, or the file was damaged. \
+                  A restart would lose the latest changes.",
+        remedy: "Free disk space, create the file's directory again, or repair or remove the file. The peer \
+                 retries every second.",
+    }
+
+    STATE_DIR_LOST {
+        key: "this peer's state directory is gone",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "`--state-dir` or its lock file was deleted, moved or replaced. After a crash, the next peer \
+                  would wait for this one's lease.",
+        remedy: "Create the directory again, and wait until the peer has saved its registrations there. Then \
+                 restart the peer while the seeds have a quorum.",
+        is_urgent: true,
     }
 
     NO_LINKS {

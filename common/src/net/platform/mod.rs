@@ -129,6 +129,18 @@ impl SendQueue {
     }
 }
 
+/// Returns whether `path` leads to the open `file`. On Windows, any file at that path counts.
+pub(super) fn is_at(file: &std::fs::File, path: &std::path::Path) -> std::io::Result<bool> {
+    let (open, named) = (file.metadata()?, path.metadata()?);
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::MetadataExt;
+        Ok((open.dev(), open.ino()) == (named.dev(), named.ino()))
+    }
+    #[cfg(not(unix))]
+    Ok(open.is_file() == named.is_file())
+}
+
 /// Lowers the CPU priority of this thread and of the processes that it starts. Only Linux has per-thread priorities.
 pub fn lower_thread_priority() {
     #[cfg(target_os = "linux")]

@@ -14,6 +14,7 @@ pub mod process;
 pub mod resources;
 mod sink;
 pub mod startup;
+pub mod storage_watch;
 #[cfg(feature = "cli")]
 mod subscriber;
 pub mod terminal;

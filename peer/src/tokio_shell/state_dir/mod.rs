@@ -14,8 +14,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use coterie_common::health::warnings::STATE_DIR_LOST;
 use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::Failure;
+use coterie_common::net::storage_watch::StorageWatch;
 use coterie_common::wire::message::{ExitReport, ExitStatement, Witness};
 use coterie_supervision::child::is_gone;
 use tokio::task::spawn_blocking;
@@ -47,6 +49,8 @@ struct Shared {
     /// The lock file, or `None` if its lock proves nothing. A thread holds this mutex while it writes.
     file: Option<Mutex<File>>,
     state: Mutex<State>,
+    /// The watch of the lock file, until the peer runs.
+    watch: Mutex<Option<StorageWatch>>,
 }
 
 #[derive(Debug, Default)]
@@ -154,7 +158,10 @@ impl StateDir {
                 None
             }
         };
-        let directory = StateDir(Arc::new(Shared { path, file, state: Mutex::new(state) }));
+        let watch = StorageWatch::open(&path.join(LOCK_FILE));
+        let watch = watch.map_err(|error| failure(format!("cannot use {LOCK_FILE}: {error}")))?;
+        let (state, watch) = (Mutex::new(state), Mutex::new(Some(watch)));
+        let directory = StateDir(Arc::new(Shared { path, file, state, watch }));
         directory.save().await.map_err(|error| failure(format!("cannot write {LOCK_FILE}: {error}")))?;
         Ok(directory)
     }
@@ -169,8 +176,16 @@ impl StateDir {
         ViewFile::new(self.0.path.join(VIEW_FILE), seeds)
     }
 
-    /// Reports the predecessors' exits through `peer`, and keeps that peer's own statement in the directory.
+    /// Reports the predecessors' exits through `peer`, and keeps that peer's own statement in the directory. Warns while
+    /// the directory is gone.
     pub(super) async fn serve(&self, peer: &Handle) {
+        let (warned, watch) = (peer.clone(), lock(&self.0.watch).take());
+        tokio::spawn(async move {
+            let Some(mut watch) = watch else { return };
+            loop {
+                warned.set_warning(&STATE_DIR_LOST, watch.next_change().await).await;
+            }
+        });
         let exits = lock(&self.0.state).record.exits.clone();
         for (wait, statement) in exits {
             let (peer, report) =

@@ -13,6 +13,9 @@ use redb::{Builder, Database, DatabaseError, StorageBackend, StorageError};
 
 use super::disk_error;
 
+/// The name of the store's file in the data directory.
+pub const STORE_FILE: &str = "log.redb";
+
 /// How many bytes [`rewrite`] copies at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
 
@@ -43,7 +46,7 @@ fn damaged(cause: impl Into<String>) -> io::Error {
 /// Opens the file in `directory`. Creates both if they do not exist.
 pub(super) fn open(directory: &Path) -> io::Result<Database> {
     create_directory(directory)?;
-    let path = directory.join("log.redb");
+    let path = directory.join(STORE_FILE);
     if !path.exists() {
         create(directory, &path)?;
     }

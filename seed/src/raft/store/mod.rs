@@ -29,7 +29,7 @@ use bytes::Bytes;
 use coterie_common::base::limits::APPEND_BYTES_MAX;
 use coterie_common::wire::message::{History, LogPosition, SeedId};
 use coterie_common::{Histogram, Version};
-pub use file::is_damaged;
+pub use file::{STORE_FILE, is_damaged};
 use openraft::EntryPayload;
 pub use redb::StorageBackend;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};

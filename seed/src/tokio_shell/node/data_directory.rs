@@ -1,12 +1,17 @@
-//! Opens and checks the data directory, and builds the errors for one that a seed cannot run on.
+//! Opens, checks and watches the data directory, and builds the errors for one that a seed cannot run on.
 
 use std::io;
 use std::path::Path;
 
+use coterie_common::health::warnings::STORE_LOST;
 use coterie_common::net::Failure;
+use coterie_common::net::storage_watch::StorageWatch;
 use coterie_common::wire::message::{ClusterId, SeedRecord};
 use coterie_common::{Version, VersionRange};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
+use super::events::TaskEvent;
 use super::handshakes::keys_of;
 use crate::core::Registry;
 use crate::raft::store::Identity;
@@ -27,6 +32,22 @@ pub(super) fn open(options: &Options) -> Result<Store, Failure> {
         options.auth.update_seeds(keys_of(history.seeds.values()));
     }
     Ok(store)
+}
+
+/// Keeps a health warning while the open store is not in the directory `data`. The task ends when the result is dropped.
+pub(super) fn watch_store(data: &Path, events: mpsc::Sender<TaskEvent>) -> JoinSet<()> {
+    let mut task = JoinSet::new();
+    // A store on another backend has no file.
+    if let Ok(mut watch) = StorageWatch::open(&data.join(raft::store::STORE_FILE)) {
+        task.spawn(async move {
+            while events
+                .send(TaskEvent::Warning((&STORE_LOST).into(), watch.next_change().await))
+                .await
+                .is_ok()
+            {}
+        });
+    }
+    task
 }
 
 /// Checks that this seed has the address and the key that the log records for its data directory.

@@ -51,7 +51,7 @@ use callers::Callers;
 use connections::Connections;
 use data_directory::{
     check_own_record, check_supported, copied_directory_failure, data_directory_failure,
-    diverged_directory_failure, open,
+    diverged_directory_failure, open, watch_store,
 };
 use directories::Directories;
 use events::{Queue, TaskEvent};
@@ -164,6 +164,7 @@ struct Node {
     denials: DenialLog,
     compressor: Compressor,
     ready_mark: ready_mark::ReadyMark,
+    _store_watch: JoinSet<()>,
     /// When `poll_tokens` runs next.
     next_token_check: Instant,
 }
@@ -226,6 +227,7 @@ impl Node {
             connections: Connections::new(accepting, options.auth.clone()),
             callers: Callers::default(),
             shutdown: Shutdown::Running,
+            _store_watch: watch_store(&options.data, task_events.0.clone()),
             task_events,
             health: Health::new(clock, options.patience),
             warnings: WarningLimiter::default(),
