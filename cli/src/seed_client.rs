@@ -8,6 +8,7 @@ use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
@@ -19,6 +20,7 @@ use coterie_common::net::diagnostics;
 use coterie_common::net::failover::open_first;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::options::parse_target;
+use coterie_common::net::own_host::route_own_seeds;
 use coterie_common::net::problems::fetch_problems;
 use coterie_common::net::seed_source::SeedSource;
 use coterie_common::net::token_file::LastToken;
@@ -210,7 +212,9 @@ impl AnySeed {
     /// Fetches the cluster's problems.
     pub(crate) async fn problems(&self) -> Result<ProblemList, Failure> {
         let names = self.addresses()?;
-        Ok(fetch_problems(&self.auth_for(names.first().ok_or_else(no_seed)?)?, names).await)
+        let auth = self.auth_for(names.first().ok_or_else(no_seed)?)?;
+        find_own_seeds(&auth, names.clone()).await;
+        Ok(fetch_problems(&auth, names).await)
     }
 
     /// Returns the directory of the seed list file, unless `--seed` selects the seed.
@@ -232,6 +236,14 @@ impl AnySeed {
     /// Whether the seeds come from a seed list and not from `--seed`.
     pub(crate) fn has_list(&self) -> bool {
         self.seed.is_none()
+    }
+}
+
+/// Looks for those of the seeds `names` that run on this host behind NAT. Only a command's first call does so.
+pub(crate) async fn find_own_seeds(auth: &Authenticator, names: impl IntoIterator<Item = String>) {
+    static HAS_LOOKED: AtomicBool = AtomicBool::new(false);
+    if !HAS_LOOKED.swap(true, Ordering::Relaxed) {
+        route_own_seeds(auth, names).await;
     }
 }
 
@@ -260,7 +272,8 @@ impl Attempts {
 
     /// Opens a session with the next seed that answers. Returns `None` when no seed is left.
     pub(crate) async fn next_session(&mut self) -> Option<Observer> {
-        let first = self.seeds.front()?.0.clone();
+        let (first, auth) = self.seeds.front()?.clone();
+        find_own_seeds(&auth, self.seeds.iter().map(|(name, _)| name.clone())).await;
         with_notice(&first, open_first(&mut self.seeds, |failure| self.errors.push((false, failure)))).await
     }
 

@@ -61,6 +61,7 @@ pub async fn top(seed: AnySeed) -> Result<(), Failure> {
 async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Overview) -> Result<(), Failure> {
     // A line on stderr would damage the screen.
     crate::wait_notice::suppress();
+    let _silent = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::new());
     let mut latest = first.dashboard(None);
     let mut before = first;
     loop {

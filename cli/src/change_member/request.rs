@@ -8,6 +8,7 @@ use std::time::Duration;
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::dial::is_hang_up;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
+use coterie_common::net::own_host::address_of_member;
 use coterie_common::net::probe::read_message;
 use coterie_common::net::{Failure, Identity, Stream};
 use coterie_common::wire::message::{
@@ -124,7 +125,8 @@ impl<'a> Requester<'a> {
         let version = self.choose_version(member, &request.change)?;
         let auth = self.seed.auth_for(self.seed_name).map_err(|failure| failure.to_string())?;
         let identity = Identity::Member(address, member.life, member.wire);
-        let dialled = auth.dial_named(&address.to_string(), identity, ANSWER_TIME_MAX).await;
+        let reached_at = address_of_member(&auth, address, member.wire).await;
+        let dialled = auth.dial_named(&reached_at.to_string(), identity, ANSWER_TIME_MAX).await;
         let mut stream =
             dialled.map_err(|problem| format!("{problem}; this host must reach the member's port"))?;
         if let Some(token) = &self.token {

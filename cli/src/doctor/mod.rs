@@ -88,6 +88,7 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
     let mut sessions = Vec::new();
     for name in &names {
         let auth = seed.auth_for(name)?;
+        crate::seed_client::find_own_seeds(&auth, names.clone()).await;
         let queried = async {
             let mut session = Observer::open(&auth, name).await?;
             Ok((session.status().await?, session))

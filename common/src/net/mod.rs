@@ -16,7 +16,7 @@ pub mod witness;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use client::{
-    check, departures, exit_report, failover, observer, problems, request, seed_source, snapshot,
+    check, departures, exit_report, failover, observer, own_host, problems, request, seed_source, snapshot,
 };
 #[cfg(feature = "cli")]
 pub use program::{arguments, options, process};

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use coterie_common::identity::seed_list::SeedEntry;
-use coterie_common::net::resolve::resolve_all;
+use coterie_common::net::resolve::resolve_seed;
 use coterie_common::net::{Authenticator, Identity, Stream, dial};
 use coterie_common::{Address, Backoff};
 use tokio::io::AsyncReadExt;
@@ -51,7 +51,7 @@ pub(super) async fn dial(
 
 /// Whether every address of `seed` refuses connections, which suggests that it has crashed.
 pub(super) async fn refuses_connections(seed: &SeedEntry) -> bool {
-    let Ok(addresses) = resolve_all(&seed.host, seed.port).await else { return false };
+    let Ok(addresses) = resolve_seed(&seed.host, seed.port).await else { return false };
     for address in addresses {
         if !is_refused(address).await {
             return false;

@@ -5,6 +5,7 @@ pub mod departures;
 pub mod exit_report;
 pub mod failover;
 pub mod observer;
+pub mod own_host;
 pub mod problems;
 pub mod request;
 pub mod seed_source;

@@ -22,10 +22,23 @@ pub(super) fn cap_retransmission_timeout(socket: &Socket) {
 /// Sets a TCP option that takes milliseconds. The socket keeps its value if the call fails.
 pub(super) fn set_millis(socket: RawFd, option: libc::c_int, time: Duration) {
     let millis = libc::c_int::try_from(time.as_millis()).unwrap_or(libc::c_int::MAX);
-    let length = size_of_val(&millis) as libc::socklen_t;
-    // SAFETY: the pointer and length describe `millis`, which outlives the call.
-    let _ =
-        unsafe { libc::setsockopt(socket, libc::IPPROTO_TCP, option, (&raw const millis).cast(), length) };
+    set_option(socket, libc::IPPROTO_TCP, option, millis);
+}
+
+/// Makes an IPv6 socket prefer a source address that is not temporary.
+pub(super) fn prefer_public_source(socket: &Socket) {
+    set_option(
+        socket.as_raw_fd(),
+        libc::IPPROTO_IPV6,
+        libc::IPV6_ADDR_PREFERENCES,
+        libc::IPV6_PREFER_SRC_PUBLIC,
+    );
+}
+
+fn set_option(socket: RawFd, level: libc::c_int, option: libc::c_int, value: libc::c_int) {
+    let length = size_of_val(&value) as libc::socklen_t;
+    // SAFETY: the pointer and length describe `value`, which outlives the call.
+    let _ = unsafe { libc::setsockopt(socket, level, option, (&raw const value).cast(), length) };
 }
 
 /// Returns a socket's `TCP_USER_TIMEOUT`, or `None` if it has none or the call fails.

@@ -129,6 +129,16 @@ impl SendQueue {
     }
 }
 
+/// Makes an IPv6 socket prefer a stable source address to a temporary one (RFC 5014). Call this before it connects.
+///
+/// A temporary address expires, which ends its connections. Only Linux has the option.
+pub fn prefer_stable_source(socket: &SockRef<'_>) {
+    #[cfg(target_os = "linux")]
+    linux::prefer_public_source(socket);
+    #[cfg(not(target_os = "linux"))]
+    let _ = socket;
+}
+
 /// Returns whether `path` leads to the open `file`. On Windows, any file at that path counts.
 pub(super) fn is_at(file: &std::fs::File, path: &std::path::Path) -> std::io::Result<bool> {
     let (open, named) = (file.metadata()?, path.metadata()?);

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::startup::Startup;
 use crate::identity::seed_list::SeedEntry;
-use crate::net::dial::dial_host;
+use crate::net::dial::dial_seed;
 use crate::net::resolve::resolve_all;
 use crate::net::tcp::{self, Bound};
 use crate::net::{Failure, ports};
@@ -211,7 +211,7 @@ async fn local_ip_towards(seeds: &[SeedEntry]) -> Result<IpAddr, String> {
         let (reply, result) = tokio::sync::oneshot::channel();
         results.push(result);
         dials.spawn(async move {
-            let stream = dial_host(&seed.host, seed.port, DIAL_TIME_MAX).await;
+            let stream = dial_seed(&seed.host, seed.port, DIAL_TIME_MAX).await;
             let local = stream.and_then(|stream| stream.local_addr().map_err(|error| error.to_string()));
             let _ = reply.send(local.map(|local| local.ip()).map_err(|reason| format!("{seed} {reason}")));
         });

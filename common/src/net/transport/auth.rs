@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::dial::{describe_handshake, dial, dial_host};
+use super::dial::{describe_handshake, dial, dial_host, dial_seed, local_route};
 #[cfg(feature = "tls")]
 use super::plain::reject_plaintext;
 use super::stream::Stream;
@@ -346,7 +346,16 @@ impl Authenticator {
         time_limit: Duration,
     ) -> Result<Stream, String> {
         let (host, port) = split_host_port(name)?;
-        let stream = dial_host(host, parse_port(port)?, time_limit).await?;
+        let port = parse_port(port)?;
+        if let Some(local) = local_route(name)
+            && let Ok(stream) = self.dial(local, expected, time_limit).await
+        {
+            return Ok(stream);
+        }
+        let stream = match expected {
+            Identity::Seed(_) => dial_seed(host, port, time_limit).await?,
+            Identity::Member(..) | Identity::Any(_) => dial_host(host, port, time_limit).await?,
+        };
         let stream = timeout(time_limit, self.secure_outbound(stream, expected)).await;
         stream.map_err(|_| "does not answer".to_owned())?.map_err(|error| describe_handshake(&error))
     }

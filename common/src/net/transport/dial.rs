@@ -1,6 +1,8 @@
 //! Outbound TCP connections, to an address or a host name.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -9,6 +11,20 @@ use tokio::time::timeout;
 use super::resolve;
 use super::tcp::{ACK_TIMEOUT, TcpStream, connect, notice_vanishing};
 use crate::Address;
+use crate::net::lock;
+
+/// The local address of each seed that runs on this host behind NAT, by its name in the seed list.
+static OWN_SEEDS: Mutex<BTreeMap<String, Address>> = Mutex::new(BTreeMap::new());
+
+/// Makes this process try `local` first, whenever it dials the seed `name`.
+pub fn route_seed(name: &str, local: Address) {
+    lock(&OWN_SEEDS).insert(name.to_owned(), local);
+}
+
+/// Returns the address that [`route_seed`] has set for the seed `name`.
+pub(super) fn local_route(name: &str) -> Option<Address> {
+    lock(&OWN_SEEDS).get(name).copied()
+}
 
 /// Opens a connection to `address`, or fails after `time_limit`.
 pub async fn dial(address: Address, time_limit: Duration) -> io::Result<TcpStream> {
@@ -23,11 +39,19 @@ pub async fn dial(address: Address, time_limit: Duration) -> io::Result<TcpStrea
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 
 /// Opens a connection to `host`, an IP address or a name, and `port`.
-///
+pub async fn dial_host(host: &str, port: u16, time_limit: Duration) -> Result<TcpStream, String> {
+    dial_any(resolve::resolve_all(host, port).await?, time_limit).await
+}
+
+/// Like [`dial_host`], for a seed. It uses the seed's last addresses while the name server fails.
+pub async fn dial_seed(host: &str, port: u16, time_limit: Duration) -> Result<TcpStream, String> {
+    dial_any(resolve::resolve_seed(host, port).await?, time_limit).await
+}
+
 /// Some addresses of a name may be dead. As in RFC 8305, the next address is tried when a dial fails or is slow, and
 /// the first connection wins.
-pub async fn dial_host(host: &str, port: u16, time_limit: Duration) -> Result<TcpStream, String> {
-    let mut addresses = resolve::resolve_all(host, port).await?.into_iter();
+async fn dial_any(addresses: Vec<Address>, time_limit: Duration) -> Result<TcpStream, String> {
+    let mut addresses = addresses.into_iter();
     let mut dials = JoinSet::new();
     let mut failed = None;
     loop {

@@ -110,7 +110,7 @@ mod real {
     use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
     use super::SEGMENT_BYTES;
-    use crate::net::platform::{is_own_shortage, limit_segments, set_ack_timeout};
+    use crate::net::platform::{is_own_shortage, limit_segments, prefer_stable_source, set_ack_timeout};
 
     /// The listen backlog. It holds 1,000 simultaneous connections with a margin.
     ///
@@ -151,6 +151,10 @@ mod real {
     pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         limit_segments(&SockRef::from(&socket), SEGMENT_BYTES);
+        if address.is_ipv6() {
+            // `auto` advertises this source address, and a session must outlast a temporary one.
+            prefer_stable_source(&SockRef::from(&socket));
+        }
         // Linux then lets a node listen on the port that this connection happens to get.
         #[cfg(target_os = "linux")]
         socket.set_reuseaddr(true)?;

@@ -11,7 +11,7 @@ use coterie_common::base::clock::entropy;
 use coterie_common::base::limits::{CHALLENGE_TIME_MAX, OPERATOR_REASON_BYTES_MAX};
 use coterie_common::identity::seed_list::split_host_port;
 use coterie_common::net::Stream;
-use coterie_common::net::resolve::resolve_all;
+use coterie_common::net::resolve::resolve_seed;
 use coterie_common::wire::message::{
     ChangeMessage, ChangeRequest, DrainCause, LinkMessage, MemberChange, PermitSubject,
 };
@@ -199,7 +199,7 @@ async fn save(store: Option<Arc<dyn DrainStore>>, request: ChangeRequest) -> Res
 async fn is_seed_host(ip: Option<IpAddr>, seeds: Vec<String>) -> bool {
     let mut lookups = JoinSet::new();
     for seed in seeds {
-        lookups.spawn(async move { resolve_all(split_host_port(&seed)?.0, 0).await });
+        lookups.spawn(async move { resolve_seed(split_host_port(&seed)?.0, 0).await });
     }
     while let Some(found) = lookups.join_next().await {
         if found.into_iter().flatten().flatten().any(|address| Some(address.ip()) == ip) {

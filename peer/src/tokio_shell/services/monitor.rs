@@ -2,16 +2,24 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use coterie_common::base::clock::Clock;
+use coterie_common::net::dial::dial;
+use coterie_common::net::tcp;
 use coterie_common::{EventLine, Instant, ServiceInstance, health_reason};
-use coterie_supervision::{CheckFailure, FailureKind, HealthChange, HealthCheck, Outcome, Probed, Schedule};
+use coterie_supervision::{
+    CheckFailure, CheckTarget, FailureKind, HealthChange, HealthCheck, Outcome, Probed, Schedule,
+};
 
 use crate::tokio_shell::node::Handle;
 
 /// The minimum time between two `CHECK_FAILED` events of a service. A command's output may differ on every run.
 const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a NAT may take to lead a connection back to this host. Each check behind a NAT that drops it takes this long.
+const HAIRPIN_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// The check of one instance.
 pub(super) struct Monitor {
@@ -29,6 +37,27 @@ struct Running {
     is_starting: bool,
     logged_reason: Option<String>,
     may_log_at: Instant,
+    /// Whether this host has reached the service at an advertised address that it does not have.
+    was_reached: AtomicBool,
+}
+
+impl Running {
+    /// Returns whether the check needs the service's `address`, and a NAT keeps this host from that address.
+    ///
+    /// If the address has ever accepted a connection, a failure there is the service's. It may run in another container.
+    async fn is_out_of_reach(&self, address: SocketAddr, timeout: Duration) -> bool {
+        use HealthCheck::{Http, Https, Tcp};
+        let needs_address = matches!(
+            self.monitor.check,
+            Tcp(CheckTarget::Service) | Http(CheckTarget::Service, _) | Https(CheckTarget::Service, _)
+        );
+        if !needs_address || self.was_reached.load(Ordering::Relaxed) || tcp::is_local(address.ip()) {
+            return false;
+        }
+        let is_reached = dial(address.into(), timeout.min(HAIRPIN_TIME_MAX)).await.is_ok();
+        self.was_reached.store(is_reached, Ordering::Relaxed);
+        !is_reached
+    }
 }
 
 impl Probed for Running {
@@ -36,7 +65,17 @@ impl Probed for Running {
         let Monitor { handle, instance, check, .. } = &self.monitor;
         // The peer's address can change.
         let address = SocketAddr::new(handle.address().await?.ip(), instance.port);
-        Some(check.run(address, timeout).await.map(|()| String::new()))
+        if !self.is_out_of_reach(address, timeout).await {
+            return Some(check.run(address, timeout).await.map(|()| String::new()));
+        }
+        let local = SocketAddr::new(handle.local_address().ip(), instance.port);
+        let explain = |CheckFailure { kind, reason }| {
+            let advice = "behind NAT, give --health-check the service's inner address";
+            let reason = format!("{reason} at {local}, and this host does not reach {address}; {advice}");
+            CheckFailure { kind, reason }
+        };
+        let result = check.run(local, timeout).await.map(|()| String::new());
+        Some(result.map_err(|it| if it.kind == FailureKind::NoConnection { explain(it) } else { it }))
     }
 
     fn is_service_down(&self) -> bool {
@@ -78,6 +117,7 @@ impl Monitor {
                 is_starting: true,
                 logged_reason: None,
                 may_log_at: Instant::START,
+                was_reached: AtomicBool::new(false),
             })
             .await;
     }

@@ -20,7 +20,8 @@ use crate::tokio_shell::config::{ChangesFrom, Options};
 
 /// The reason for rejecting a change that `--changes-from` does not allow.
 const FROM_HOST: &str = "this seed's --changes-from setting does not allow this request; run coterie on the \
-                         seed's host, or restart the seed with another --changes-from";
+                         seed's host, or restart the seed with another --changes-from; on a host behind NAT, \
+                         give --seed the seed's inner address";
 
 /// The reason for rejecting a change from a connection without this seed's key.
 const NEEDS_KEY: &str = "in a secure cluster this request needs the key of the seed that receives it; run \

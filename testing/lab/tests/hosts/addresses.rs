@@ -1,4 +1,4 @@
-//! Tests of a node's own name and address. Each runs on one isolated host, whose names and addresses it changes.
+//! Tests of a node's own name and address. Each runs on isolated hosts, whose names and addresses it changes.
 
 use std::fs::File;
 use std::process::{Command, Stdio};
@@ -41,6 +41,21 @@ impl Host {
 
     fn ip(&self, args: &str) {
         assert!(self.command().arg("ip").args(args.split(' ')).status().unwrap().success(), "ip {args}");
+    }
+
+    /// Runs a shell script in which `$0` is the program, and returns its stdout.
+    fn sh(&self, script: &str) -> String {
+        let output = self.command().args(["sh", "-ec", script]).arg(program()).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Gives both hosts an `eth0` that leads to the other.
+    fn connect(&self, other: &Host) {
+        self.ip(&format!("link add eth0 type veth peer name eth0 netns {}", other.keeper.id()));
+        for host in [self, other] {
+            host.sh("echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_dad; ip link set eth0 up");
+        }
     }
 
     fn set_names(&self, hosts: &str) {
@@ -148,4 +163,79 @@ pub(crate) fn loopback_name_is_reported() {
     host.start("p", "peer p 6001");
     host.wait_for("a", "resolves to the loopback address 127.0.1.1:5011");
     host.wait_for("p", "127.0.1.1:6001 (from p) is a loopback address, which seed b:5011");
+}
+
+pub(crate) fn running_cluster_outlasts_its_name_server() {
+    for sources in ["files", "files dns"] {
+        let mut host = Host::new(&["10.9.0.1", "10.9.0.2", "10.9.0.3"], "a:5011\nb:5011\nc:5011\n");
+        host.set_names("10.9.0.1 a\n10.9.0.2 b\n10.9.0.3 c\n");
+        for seed in ["a", "b", "c"] {
+            host.start(seed, &format!("seed {seed} 5011"));
+        }
+        // Each peer has dialled only two of the seeds.
+        for port in 6001..=6004 {
+            host.start(&format!("p{port}"), &format!("peer 10.9.0.1 {port}"));
+            host.wait_until_ready("peer", &format!("10.9.0.1:{port}"));
+        }
+        // With `dns`, a lookup hangs. Without it, a lookup fails at once.
+        host.sh(&format!(
+            "echo nameserver 127.0.0.1 >resolv.conf; mount --bind resolv.conf /etc/resolv.conf; \
+             iptables -A INPUT -p udp --dport 53 -j DROP; echo hosts: {sources} >nsswitch.conf; : >hosts"
+        ));
+        host.nodes[0].kill();
+        host.sh(&format!("kill -STOP {}", host.nodes[1].id()));
+        host.wait_for("c", "SEED_LOST");
+        host.wait_for("c", "dialling that seed at its last address");
+        host.sh(&format!("kill -CONT {}", host.nodes[1].id()));
+        for (node, port) in (3..).zip(6001..=6004) {
+            host.wait_until_ready("peer", &format!("10.9.0.1:{port}"));
+            host.sh(&format!("kill -STOP {}", host.nodes[node].id()));
+            host.wait_for("c", &format!("DEAD_CONFIRMED dead=10.9.0.1:{port}"));
+            host.sh(&format!("kill -CONT {}", host.nodes[node].id()));
+            let joins = || host.sh(&format!("cat p{port}")).matches(" JOINED ").count();
+            wait_until("the second join", || joins() >= 2);
+        }
+    }
+}
+
+pub(crate) fn auto_prefers_a_stable_address() {
+    let [mut first, mut second] = [(); 2].map(|()| Host::new(&[], "[fd09::1]:5011\n"));
+    first.connect(&second);
+    first.ip("address add fd09::1/64 dev eth0 nodad");
+    second.sh("echo 2 >/proc/sys/net/ipv6/conf/eth0/use_tempaddr");
+    second.ip("address add fd09::2/64 dev eth0 nodad mngtmpaddr");
+    wait_until("a temporary source", || !second.sh("ip route get fd09::1").contains("src fd09::2 "));
+    first.start("seed", "seed fd09::1 5011");
+    second.start("peer", "peer auto 6001");
+    second.wait_for("peer", "[fd09::2]:6001 JOINED");
+}
+
+/// Each host forwards its outer address in 10.8.0.0/24 to its own, and has no route to that address.
+pub(crate) fn nodes_behind_nat_reach_themselves() {
+    let [mut first, mut second] = [(); 2].map(|()| Host::new(&[], "10.8.0.1:5011\n"));
+    first.connect(&second);
+    for (host, own, other) in [(&first, 1, 2), (&second, 2, 1)] {
+        host.sh(&format!(
+            "ip address add 10.9.0.{own}/24 dev eth0; ip route add 10.8.0.{other} via 10.9.0.{other}; \
+             iptables -t nat -A PREROUTING -d 10.8.0.{own} -j DNAT --to 10.9.0.{own}"
+        ));
+    }
+    let to = second.files.path().display();
+    first.sh(&format!(
+        r#""$0" keygen; "$0" token --key-file seed_*.key --to {to}/token; cp config.csv *.key {to}"#
+    ));
+    first.start("seed", "seed 10.8.0.1 5011 --listen 0.0.0.0:5011 --lease 10s --http 8080");
+    second.start(
+        "peer",
+        "peer 10.8.0.2 6001 --listen 0.0.0.0:6001 --token-file token --http-monitor 0.0.0.0:8000 \
+         --service web:8000,db:5432 --health-check web=http:/health --health-check db=tcp",
+    );
+    second.wait_for("peer", "SERVICE_HEALTHY service=web");
+    second.wait_for("peer", "behind NAT, give --health-check the service's inner address");
+    second.wait_for("peer", " JOINED ");
+    assert!(first.sh(r#""$0" backup save nightly"#).contains("was saved"));
+    assert!(first.sh(r#""$0" top"#).contains("1 of 1 seeds answer"));
+    assert!(second.sh(r#""$0" drain 10.8.0.2:6001"#).contains("is draining"));
+    let seeds = first.sh(r#"bash -c 'exec 3<>/dev/tcp/127.0.0.1/8080; printf "GET /v1/seeds HTTP/1.0\r\nHost: localhost\r\n\r\n" >&3; cat <&3'"#);
+    assert!(seeds.contains(" 200 OK") && !seeds.contains("unreachable"), "{seeds}");
 }

@@ -143,6 +143,27 @@ fn loopback_name_is_reported() {
 }
 
 #[test]
+fn running_cluster_outlasts_its_name_server() {
+    if namespaces().is_some() {
+        addresses::running_cluster_outlasts_its_name_server();
+    }
+}
+
+#[test]
+fn auto_prefers_a_stable_address() {
+    if namespaces().is_some() {
+        addresses::auto_prefers_a_stable_address();
+    }
+}
+
+#[test]
+fn nodes_behind_nat_reach_themselves() {
+    if namespaces().is_some() {
+        addresses::nodes_behind_nat_reach_themselves();
+    }
+}
+
+#[test]
 fn seed_with_new_ip_reconnects() {
     if let Some(material) = containers() {
         scenarios::seed_with_new_ip_reconnects(material);
