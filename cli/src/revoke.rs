@@ -10,7 +10,7 @@ use coterie_common::net::{Authenticator, Failure, diagnostics};
 use coterie_common::wire::message::{Revoked, SessionMessage};
 use coterie_common::{Feature, MemberId, RejectReason, Rejection, Version};
 
-use crate::seed_client::{AnySeed, find_member, print};
+use crate::seed_client::{AnySeed, find_member, find_own_seeds, print};
 use crate::tokens::inventory::{FULL_WAIT, Inventory, SHORT_WAIT};
 
 /// Revokes `member` with its token, or the token in the file `token`.
@@ -81,9 +81,11 @@ pub async fn revoke_member_only(seed: AnySeed, member: String) -> Result<(), Fai
 async fn send_to_seeds(seed: &AnySeed, revoked: Revoked) -> Result<(), Failure> {
     let mut progress = Progress::default();
     let mut waiting = Vec::new();
-    for name in seed.addresses()? {
-        let auth = seed.auth_for(&name)?;
-        let mut session = match open(&auth, &name, revoked.version()).await {
+    let names = seed.addresses()?;
+    for name in &names {
+        let auth = seed.auth_for(name)?;
+        find_own_seeds(&auth, names.clone()).await;
+        let mut session = match open(&auth, name, revoked.version()).await {
             Ok(session) => session,
             Err(failure) => {
                 diagnostics::print_line(&failure.to_string());

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::listed::{ListedToken, Signer};
-use crate::seed_client::{AnySeed, no_seed, staleness_warning};
+use crate::seed_client::{AnySeed, find_own_seeds, no_seed, staleness_warning};
 
 /// The wait if the list is the command's result. Only the session's own timeouts apply, which allow for a slow link.
 pub(crate) const FULL_WAIT: Duration = Duration::MAX;
@@ -55,8 +55,10 @@ impl Inventory {
         }
         let mut requests = JoinSet::new();
         let listed = seed.secure_list().into_iter().flat_map(|list| &list.seeds).map(ToString::to_string);
-        for name in seed.addresses()?.into_iter().chain(listed).collect::<BTreeSet<_>>() {
+        let names: BTreeSet<String> = seed.addresses()?.into_iter().chain(listed).collect();
+        for name in names.clone() {
             let auth = seed.auth_for(&name)?;
+            find_own_seeds(&auth, names.clone()).await;
             requests.spawn(async move {
                 let answer = timeout(time_max, ask(auth, &name)).await;
                 answer.unwrap_or_else(|_| Err(Failure::running(format!("{name}: no answer"))))

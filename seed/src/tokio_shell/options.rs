@@ -249,10 +249,6 @@ impl SeedArgs {
             prepared = integrations.serve_while_starting(startup.cause(), preparing) => prepared?,
         };
         let local = tcp::local_dial_address(listeners[0].local_addr()?);
-        if !tcp::is_local(options.address.ip()) {
-            // The HTTP API and the hooks query every listed seed, and a NAT need not lead back to this one.
-            coterie_common::net::dial::route_seed(&options.own.to_string(), local.into());
-        }
         let max_version = options.max_version;
         let (handle, running) = spawn_node(store, listeners, options)?;
         let leaders = tokio::sync::watch::Sender::default();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use coterie_common::base::clock::Clock;
 use coterie_common::net::dial::dial;
 use coterie_common::net::tcp;
-use coterie_common::{EventLine, Instant, ServiceInstance, health_reason};
+use coterie_common::{Address, EventLine, Instant, ServiceInstance, health_reason};
 use coterie_supervision::{
     CheckFailure, CheckTarget, FailureKind, HealthChange, HealthCheck, Outcome, Probed, Schedule,
 };
@@ -37,15 +37,16 @@ struct Running {
     is_starting: bool,
     logged_reason: Option<String>,
     may_log_at: Instant,
-    /// Whether this host has reached the service at an advertised address that it does not have.
+    /// Whether this host has reached the service or the peer at an advertised address that it does not have.
     was_reached: AtomicBool,
 }
 
 impl Running {
     /// Returns whether the check needs the service's `address`, and a NAT keeps this host from that address.
     ///
-    /// If the address has ever accepted a connection, a failure there is the service's. It may run in another container.
-    async fn is_out_of_reach(&self, address: SocketAddr, timeout: Duration) -> bool {
+    /// If the service or the `peer` has ever accepted a connection at that IP address, a failure there is the service's.
+    /// The service may run in another container, and another program may have its port on the loopback.
+    async fn is_out_of_reach(&self, address: SocketAddr, peer: Address, timeout: Duration) -> bool {
         use HealthCheck::{Http, Https, Tcp};
         let needs_address = matches!(
             self.monitor.check,
@@ -54,7 +55,9 @@ impl Running {
         if !needs_address || self.was_reached.load(Ordering::Relaxed) || tcp::is_local(address.ip()) {
             return false;
         }
-        let is_reached = dial(address.into(), timeout.min(HAIRPIN_TIME_MAX)).await.is_ok();
+        let timeout = timeout.min(HAIRPIN_TIME_MAX);
+        let (service, peer) = tokio::join!(dial(address.into(), timeout), dial(peer, timeout));
+        let is_reached = service.is_ok() || peer.is_ok();
         self.was_reached.store(is_reached, Ordering::Relaxed);
         !is_reached
     }
@@ -64,14 +67,15 @@ impl Probed for Running {
     async fn probe(&self, timeout: Duration) -> Option<Result<String, CheckFailure>> {
         let Monitor { handle, instance, check, .. } = &self.monitor;
         // The peer's address can change.
-        let address = SocketAddr::new(handle.address().await?.ip(), instance.port);
-        if !self.is_out_of_reach(address, timeout).await {
+        let peer = handle.address().await?;
+        let address = SocketAddr::new(peer.ip(), instance.port);
+        if !self.is_out_of_reach(address, peer, timeout).await {
             return Some(check.run(address, timeout).await.map(|()| String::new()));
         }
         let local = SocketAddr::new(handle.local_address().ip(), instance.port);
         let explain = |CheckFailure { kind, reason }| {
             let advice = "behind NAT, give --health-check the service's inner address";
-            let reason = format!("{reason} at {local}, and this host does not reach {address}; {advice}");
+            let reason = format!("{reason}, and this host does not reach {address}; {advice}");
             CheckFailure { kind, reason }
         };
         let result = check.run(local, timeout).await.map(|()| String::new());

@@ -36,6 +36,7 @@ use coterie_common::access::denials::DenialLog;
 use coterie_common::base::clock::{Clock, entropy};
 use coterie_common::base::limits::INBOX_FRAMES_MAX;
 use coterie_common::identity::seed_list::SeedEntry;
+use coterie_common::net::dial::route_seed;
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::notify::{self, Heartbeat};
 use coterie_common::net::task::until_stopped;
@@ -131,6 +132,10 @@ pub(super) fn spawn_node(
     listeners: Vec<Bound>,
     options: Options,
 ) -> Result<(Handle, tokio::task::JoinHandle<Result<(), Failure>>), Failure> {
+    if !tcp::is_local(options.address.ip()) {
+        // The HTTP API, the hooks and the members in this process dial this seed, and a NAT need not lead back to it.
+        route_seed(&options.own.to_string(), tcp::local_dial_address(listeners[0].local_addr()?).into());
+    }
     let node = Node::new(store, listeners, options)?;
     Ok((Handle::new(node.task_events.0.clone()), tokio::spawn(node.run())))
 }

@@ -220,7 +220,7 @@ pub(crate) fn nodes_behind_nat_reach_themselves() {
              iptables -t nat -A PREROUTING -d 10.8.0.{own} -j DNAT --to 10.9.0.{own}"
         ));
     }
-    let to = second.files.path().display();
+    let to = second.files.path().display().to_string();
     first.sh(&format!(
         r#""$0" keygen; "$0" token --key-file seed_*.key --to {to}/token; cp config.csv *.key {to}"#
     ));
@@ -235,7 +235,22 @@ pub(crate) fn nodes_behind_nat_reach_themselves() {
     second.wait_for("peer", " JOINED ");
     assert!(first.sh(r#""$0" backup save nightly"#).contains("was saved"));
     assert!(first.sh(r#""$0" top"#).contains("1 of 1 seeds answer"));
+    assert!(first.sh(r#""$0" tokens"#).contains("join"));
     assert!(second.sh(r#""$0" drain 10.8.0.2:6001"#).contains("is draining"));
     let seeds = first.sh(r#"bash -c 'exec 3<>/dev/tcp/127.0.0.1/8080; printf "GET /v1/seeds HTTP/1.0\r\nHost: localhost\r\n\r\n" >&3; cat <&3'"#);
     assert!(seeds.contains(" 200 OK") && !seeds.contains("unreachable"), "{seeds}");
+    first.sh(&format!(r#""$0" revoke --token {to}/token"#));
+}
+
+/// The NAT leads back to the peer, but nothing listens behind the service's outer port.
+pub(crate) fn check_behind_hairpinning_nat_ignores_the_loopback() {
+    let mut host = Host::new(&["10.9.0.1"], "10.9.0.1:5011\n");
+    host.sh(
+        "ip route add 10.8.0.2 dev lo src 10.9.0.1; iptables -t nat -A OUTPUT -d 10.8.0.2 -j DNAT --to 10.9.0.1",
+    );
+    host.start("seed", "seed 10.9.0.1 5011 --http 127.0.0.1:8000");
+    host.wait_for_http_ready("127.0.0.1", 8000);
+    host.start("peer", "peer 10.8.0.2 6001 --listen 0.0.0.0:6001 --service web:8000 --health-check web=tcp");
+    host.wait_for("peer", "CHECK_FAILED service=web");
+    assert!(!host.sh("cat peer").contains("SERVICE_HEALTHY"));
 }

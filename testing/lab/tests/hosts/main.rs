@@ -164,6 +164,13 @@ fn nodes_behind_nat_reach_themselves() {
 }
 
 #[test]
+fn check_behind_hairpinning_nat_ignores_the_loopback() {
+    if namespaces().is_some() {
+        addresses::check_behind_hairpinning_nat_ignores_the_loopback();
+    }
+}
+
+#[test]
 fn seed_with_new_ip_reconnects() {
     if let Some(material) = containers() {
         scenarios::seed_with_new_ip_reconnects(material);
