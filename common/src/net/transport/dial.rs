@@ -45,7 +45,11 @@ pub async fn dial_host(host: &str, port: u16, time_limit: Duration) -> Result<Tc
 
 /// Like [`dial_host`], for a seed. It uses the seed's last addresses while the name server fails.
 pub async fn dial_seed(host: &str, port: u16, time_limit: Duration) -> Result<TcpStream, String> {
-    dial_any(resolve::resolve_seed(host, port).await?, time_limit).await
+    let stream = dial_any(resolve::resolve_seed(host, port).await?, time_limit).await?;
+    if let Ok(remote) = stream.peer_addr() {
+        resolve::record_working(host, remote.ip());
+    }
+    Ok(stream)
 }
 
 /// Some addresses of a name may be dead. As in RFC 8305, the next address is tried when a dial fails or is slow, and

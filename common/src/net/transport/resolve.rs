@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::base::clock::Clock;
 use crate::base::limits::{CHECKS_PER_MEMBER_MAX, SEEDS_MAX};
+use crate::identity::seed_list::split_host_port;
 use crate::net::lock;
 use crate::{Address, Instant};
 
@@ -55,7 +56,8 @@ pub async fn resolve_all(host: &str, port: u16) -> Result<Vec<Address>, String> 
     }
 }
 
-/// Like [`resolve_all`], for the host of a seed. If the lookup fails or is slow, returns the addresses of the last answer.
+/// Like [`resolve_all`], for the host of a seed. If the lookup fails or is slow, returns the last working address and
+/// those of the last answer.
 pub async fn resolve_seed(host: &str, port: u16) -> Result<Vec<Address>, String> {
     match host.parse() {
         Ok(ip) => Ok(with_port(vec![ip], port)),
@@ -63,13 +65,20 @@ pub async fn resolve_seed(host: &str, port: u16) -> Result<Vec<Address>, String>
     }
 }
 
-/// Looks up the host of a seed in the background, unless its addresses are known. A node that has never dialled this
-/// seed may need it while the name server is down.
-pub fn prefetch_seed(host: &str) {
-    if host.parse::<IpAddr>().is_err() && RESOLVER.last_addresses(host).is_empty() {
-        // The next dial of this seed reports a failure.
-        let _ = RESOLVER.start(host);
+/// Looks up each of `seeds`, a `host:port`, in the background, unless its addresses are known. A node that has never
+/// dialled a seed may need it while the name server is down.
+pub fn prefetch_seeds<'a>(seeds: impl IntoIterator<Item = &'a String>) {
+    for (host, _) in seeds.into_iter().flat_map(|seed| split_host_port(seed)) {
+        if host.parse::<IpAddr>().is_err() && RESOLVER.last_addresses(host).is_empty() {
+            // The next dial of this seed reports a failure.
+            let _ = RESOLVER.start(host);
+        }
     }
+}
+
+/// Records that the seed at `host` has accepted a connection at `ip`.
+pub(super) fn record_working(host: &str, ip: IpAddr) {
+    RESOLVER.record_working(host, ip);
 }
 
 fn with_port(ips: Vec<IpAddr>, port: u16) -> Vec<Address> {
@@ -109,6 +118,8 @@ struct Subscription {
 struct SeedName {
     /// The last answer. It is empty before the first one.
     addresses: Vec<IpAddr>,
+    /// The address of the last connection. A name server that is about to fail may have given a wrong answer since.
+    working: Option<IpAddr>,
     used_at: Instant,
     next_warning: Instant,
 }
@@ -144,7 +155,7 @@ impl Resolver {
         Ok(last)
     }
 
-    /// Returns the last answer for a seed's `host`, and keeps all later ones.
+    /// Returns the last working address of a seed's `host`, followed by the last answer. Keeps all later answers.
     fn last_addresses(&self, host: &str) -> Vec<IpAddr> {
         let mut seeds = lock(&self.seeds);
         if seeds.len() >= SEED_NAMES_MAX
@@ -155,7 +166,14 @@ impl Resolver {
         }
         let name = seeds.entry(host.to_owned()).or_default();
         name.used_at = self.clock.now();
-        name.addresses.clone()
+        let others = name.addresses.iter().copied().filter(|ip| Some(*ip) != name.working);
+        name.working.into_iter().chain(others).collect()
+    }
+
+    fn record_working(&self, host: &str, ip: IpAddr) {
+        if let Some(name) = lock(&self.seeds).get_mut(host) {
+            name.working = Some(ip);
+        }
     }
 
     /// Returns whether a warning about `host` is due, and delays the next one if so.
@@ -322,6 +340,21 @@ mod tests {
             resolver.resolve("seed").await.unwrap_err().contains("timed out"),
             "only dials of seeds use it"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn working_address_outlasts_a_wrong_answer() {
+        let (resolver, server) = Server::start();
+        resolver.last_addresses("seed");
+        resolver.record_working("seed", OLD);
+        for (late_answer, expected) in
+            [(Some(OLD), vec![OLD]), (Some(NEW), vec![OLD]), (None, vec![OLD, NEW])]
+        {
+            assert_eq!(resolver.resolve_seed("seed").await, Ok(expected));
+            server.answer(&resolver, late_answer);
+        }
+        resolver.record_working("seed", NEW);
+        assert_eq!(resolver.last_addresses("seed"), [NEW]);
     }
 
     #[tokio::test(start_paused = true)]

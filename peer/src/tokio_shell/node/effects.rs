@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::base::limits::{BROADCAST_BACKLOG_MAX, GOSSIP_BACKLOG_MAX};
-use coterie_common::identity::seed_list::split_host_port;
-use coterie_common::net::resolve::prefetch_seed;
+use coterie_common::net::resolve::prefetch_seeds;
 use coterie_common::net::task::report;
 use coterie_common::net::token_file::read_token_again;
 use coterie_common::net::{Identity, diagnostics, probe};
@@ -176,9 +175,7 @@ impl Node {
         let address = address.to_owned();
         let auth = self.options.auth.clone();
         self.sessions.insert(seed, SeedConnection { attempt: number, outbox: None });
-        for other in self.core.seeds().iter().filter(|other| **other != address) {
-            split_host_port(other).into_iter().for_each(|(host, _)| prefetch_seed(host));
-        }
+        prefetch_seeds(self.core.seeds().iter().filter(|other| **other != address));
         let dialled = async move { auth.dial_named(&address, Identity::Seed(&address), DIAL_TIME_MAX).await };
         let work = async move { NodeEvent::SessionDialled(seed, number, dialled.await) };
         report(node_events, work, move |reason| NodeEvent::SessionDialled(seed, number, Err(reason)));

@@ -5,6 +5,7 @@ use std::io;
 use coterie_common::access::denials::{Denial, WRONG_KEY};
 use coterie_common::base::limits::BROADCAST_BACKLOG_MAX;
 use coterie_common::net::limiter::{Limit, host_of};
+use coterie_common::net::resolve::prefetch_seeds;
 use coterie_common::net::{ConnectionEvent, Outbox, Stream, connection};
 use coterie_common::wire::message::{CloseReason, LinkMessage, SessionMessage};
 use coterie_common::{Message, Token, Wire};
@@ -235,7 +236,8 @@ impl Node {
     pub(super) fn handle_session_event(&mut self, seed: SeedSlot, event: ConnectionEvent) {
         match event {
             ConnectionEvent::Message { message, .. } => {
-                if let Message::Session(SessionMessage::Seeds { keys, .. }) = &message {
+                if let Message::Session(SessionMessage::Seeds { seeds, keys, .. }) = &message {
+                    prefetch_seeds(seeds);
                     self.options.auth.update_seeds(keys.clone());
                 }
                 self.step(Input::Session { seed, message });
