@@ -19,7 +19,8 @@ fn seeds_report_their_deleted_stores_and_are_replaced_without_a_loss() {
     let mut cluster = TestCluster::form_secure(3, 1);
     let before = epoch_in(&run_in(&cluster, &["status"]).1);
     for seed in cluster.seeds() {
-        fs::remove_dir_all(cluster.data_dir(seed)).unwrap();
+        // The seed may write a file while the directory is emptied.
+        wait_until("the deletion", || fs::remove_dir_all(cluster.data_dir(seed)).is_ok());
     }
     wait_until("a failure for each seed", || {
         let (is_ok, report) = run_in(&cluster, &["doctor"]);

@@ -82,7 +82,7 @@ impl TruncationWarnings {
         }
         *next_at = now + WARNING_INTERVAL;
         let remedy = if offered > bytes_max && bytes_max == UDP_BYTES_MAX {
-            "name its network in --dns-allow"
+            "list the networks of all clients in --dns-allow"
         } else {
             "raise its accepted_payload_size"
         };

@@ -385,8 +385,8 @@ kinds! {
         detail: Detail::Private,
         meaning: "`--state-dir` or its lock file was deleted, moved or replaced. After a crash, the next peer \
                   would wait for this one's lease.",
-        remedy: "Create the directory again, and wait until the peer has saved its registrations there. Then \
-                 restart the peer while the seeds have a quorum.",
+        remedy: "Create the directory again, as the peer's user. If the peer has registrations, wait until it \
+                 has saved them there. Then restart the peer while the seeds have a quorum, which ends this warning.",
         is_urgent: true,
     }
 
