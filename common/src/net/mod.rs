@@ -21,8 +21,8 @@ pub use client::{
 #[cfg(feature = "cli")]
 pub use program::{arguments, options, process};
 pub use program::{
-    diagnostics, event_log, key_file, notify, own_address, resources, startup, storage_watch, terminal,
-    token_file, variables,
+    cpu_watch, diagnostics, event_log, key_file, notify, own_address, resources, startup, storage_watch,
+    terminal, token_file, variables,
 };
 #[cfg(feature = "tls")]
 #[doc(hidden)]

@@ -8,8 +8,10 @@ use std::time::Duration;
 use clap::{Args, Parser};
 use coterie_common::base::clock::Clock;
 use coterie_common::base::limits::{CAMPAIGNS_PER_MEMBER_MAX, CANDIDACIES_PER_MEMBER_MAX, TAG_BYTES_MAX};
+use coterie_common::health::warnings::CPU_THROTTLED;
 use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::Failure;
+use coterie_common::net::cpu_watch::watch_cpu_quota;
 use coterie_common::net::options::{HostPort, NodeArgs, parse, parse_duration, parse_pause_tolerance};
 use coterie_common::net::own_address::{Listening, OwnAddress, warn_of_loopback};
 use coterie_common::net::process::{self, exit, stop_signal};
@@ -278,6 +280,10 @@ impl PeerArgs {
             state_dir.clone(),
             saved,
         )?;
+        let warned = handle.clone();
+        tokio::spawn(
+            async move { watch_cpu_quota(|detail| warned.set_warning(&CPU_THROTTLED, detail)).await },
+        );
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));
         }

@@ -9,8 +9,10 @@ use std::time::Duration;
 use clap::{Args, Parser};
 use coterie_common::base::address::file_name_part;
 use coterie_common::base::limits::FIRST_EPOCH_MAX;
+use coterie_common::health::warnings::CPU_THROTTLED;
 use coterie_common::identity::seed_list::{SeedEntry, SeedList, canonical};
 use coterie_common::net::Failure;
+use coterie_common::net::cpu_watch::watch_cpu_quota;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
 use coterie_common::net::options::{HostPort, NodeArgs, env_name, parse, parse_lease};
 use coterie_common::net::own_address::{AUTO, Listening, OwnAddress};
@@ -251,6 +253,10 @@ impl SeedArgs {
         let local = tcp::local_dial_address(listeners[0].local_addr()?);
         let max_version = options.max_version;
         let (handle, running) = spawn_node(store, listeners, options)?;
+        let warned = handle.clone();
+        tokio::spawn(
+            async move { watch_cpu_quota(|detail| warned.set_warning(&CPU_THROTTLED, detail)).await },
+        );
         let leaders = tokio::sync::watch::Sender::default();
         let catalog = tokio::sync::watch::Sender::default();
         let api = SeedApi {

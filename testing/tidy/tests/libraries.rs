@@ -113,6 +113,7 @@ fn raft_lease_reads_are_not_used() {
 fn simulation_cfg_stays_in_known_files() {
     let known = [
         "common/src/base/clock.rs",
+        "common/src/net/program/cpu_watch.rs",
         "common/src/net/transport/icmp.rs",
         "common/src/net/transport/tcp.rs",
         "peer/src/tokio_shell/mod.rs",

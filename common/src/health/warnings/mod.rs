@@ -433,6 +433,18 @@ kinds! {
         remedy: "Raise the open-file limit.",
     }
 
+    CPU_THROTTLED {
+        key: "a CPU quota throttles this node",
+        nodes: Nodes::All,
+        detail: Detail::Public,
+        meaning: "The quota of the program's cgroup, or of a parent that it can see, has frozen it for at least \
+                  half of the last 5 s. Library members do not check this.",
+        remedy: "Raise or remove the quota, such as `CPUQuota=` or a container's CPU limit, or move other \
+                 processes out of that cgroup.",
+        // Scripts that were written before this warning must not fail for it.
+        fails_doctor: false,
+    }
+
     OUTPUT_BLOCKED {
         key: "cannot write to *output*",
         nodes: Nodes::All,

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "cli")]
 pub mod arguments;
+pub mod cpu_watch;
 pub mod diagnostics;
 pub mod event_log;
 pub mod key_file;

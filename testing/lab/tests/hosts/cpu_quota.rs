@@ -1,4 +1,4 @@
-//! A seed whose control group gives it less processor time than it needs.
+//! A node whose control group gives it less processor time than it needs.
 //!
 //! The members are the light ones of `coterie bench fleet`. They load the machine, so `.ci/full` runs this test alone.
 
@@ -6,13 +6,15 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, PipeReader};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use coterie_common::base::clock::{Clock, sleep_thread};
+use coterie_common::health::warnings::CPU_THROTTLED;
 use coterie_local_cluster::{Layout, NodeProcess};
 use serde_json::{Value, json};
 
+use crate::common::http::{get, http_address};
 use crate::common::{self, TestCluster, unique_ip, wait_until};
 use crate::report_skipped;
 
@@ -24,10 +26,10 @@ const PERIOD: Duration = Duration::from_millis(100);
 struct Group(PathBuf);
 
 impl Group {
-    fn create() -> Option<Self> {
+    fn create(name: &str) -> Option<Self> {
         let root =
             ["/sys/fs/cgroup/cpu", "/sys/fs/cgroup"].map(Path::new).into_iter().find(|it| it.is_dir())?;
-        let path = root.join(format!("coterie-test-{}", std::process::id()));
+        let path = root.join(format!("coterie-test-{name}-{}", std::process::id()));
         fs::create_dir(&path).ok()?;
         let group = Group(path);
         ["cpu.max", "cpu.cfs_quota_us"].iter().any(|file| group.0.join(file).exists()).then_some(group)
@@ -121,7 +123,7 @@ fn sockets(process: u32) -> BTreeSet<PathBuf> {
 #[test]
 fn throttled_follower_keeps_its_sessions() {
     // The group must outlive the seed, because only an empty one can be removed.
-    let Some(group) = Group::create() else {
+    let Some(group) = Group::create("follower") else {
         return report_skipped("a CPU quota: it requires root and a writable cgroup file system");
     };
     let layout = Layout {
@@ -151,4 +153,35 @@ fn throttled_follower_keeps_its_sessions() {
     let kept = sockets(process).intersection(&before).count();
     assert!(kept > MEMBERS as usize, "the seed kept {kept} of {} connections", before.len());
     assert_eq!(members.wait_until_settled(), 0, "leases have lapsed");
+}
+
+#[test]
+fn throttled_seed_and_peer_warn_until_the_load_ends() {
+    let Some(group) = Group::create("warning") else {
+        return report_skipped("a CPU quota: it requires root and a writable cgroup file system");
+    };
+    let test = common::http::cluster(1, 1);
+    // A busy neighbour uses up the quota, whatever the speed of the machine.
+    let neighbour = NodeProcess::spawn(Command::new("sh").args(["-c", "while :; do :; done"])).unwrap();
+    let nodes = test.cluster.nodes.iter().map(|node| node.process.as_ref().unwrap());
+    nodes.chain([&neighbour]).for_each(|process| group.limit(process.id(), 0.2));
+    let problems = || get(http_address(&test, 0), "/v1/problems").2;
+    wait_until("both warnings", || {
+        sleep_thread(PERIOD);
+        let list: Value = serde_json::from_str(&problems()).unwrap();
+        ["seed", "member"].iter().all(|subject| {
+            list["problems"].as_array().into_iter().flatten().any(|it| {
+                let detail = it["detail"].as_str().unwrap();
+                it["subject"] == *subject
+                    && detail.contains(CPU_THROTTLED.key)
+                    && detail.contains("of 0.2 CPU")
+            })
+        })
+    });
+    drop(neighbour);
+    wait_until("the end of the warnings", || {
+        sleep_thread(5 * PERIOD);
+        let list = problems();
+        list.contains("\"problems\"") && !list.contains(CPU_THROTTLED.key)
+    });
 }
