@@ -260,11 +260,11 @@ impl Integrations {
                     Box::new(IntegrationMetrics { hooks: Arc::clone(&hooks), dns, consul, certificate });
                 let dns = self.dns.as_ref().map(DnsServer::address);
                 let options = HttpOptions { role, local, dns, token, read_token, orders, auth, metrics };
-                phase.send_replace(Phase::Running(HttpState::new(
-                    options,
-                    Arc::clone(&node),
-                    Arc::clone(&known),
-                )));
+                let state = HttpState::new(options, Arc::clone(&node), Arc::clone(&known));
+                if role == Role::Peer {
+                    runtime.spawn(state.refusals.clone().warn(Arc::clone(&node)));
+                }
+                phase.send_replace(Phase::Running(state));
                 runtime
             }
             None => urgent_runtime.clone().map_or_else(spawn_integrations_thread, Ok)?,

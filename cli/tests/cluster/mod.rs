@@ -10,6 +10,7 @@ mod pauses;
 mod peers;
 mod problems;
 mod quorum;
+mod refusals;
 pub(crate) mod secure;
 mod seed_changes;
 mod seeds;

@@ -35,6 +35,7 @@ use crate::http::candidates::is_candidate_path;
 use crate::http::client::is_forwarded;
 use crate::http::named_reader::NamedReader;
 use crate::http::problem::{Code, CodedProblem, Problem, TokenKind};
+use crate::http::refusals::{Cause, is_from_browser};
 use crate::http::reload::OptionFile;
 use crate::http::state::HttpState;
 
@@ -140,7 +141,7 @@ pub(crate) fn share_a_secret(one: &str, other: &str) -> bool {
 }
 
 /// Returns the request's bearer token and the value of its `Coterie-Token`.
-fn sent_tokens(request: &Parts) -> impl Iterator<Item = &str> {
+pub(super) fn sent_tokens(request: &Parts) -> impl Iterator<Item = &str> {
     let header = |name: &str| request.headers.get(name).and_then(|value| value.to_str().ok());
     let credentials = header(AUTHORIZATION.as_str()).and_then(|value| value.split_once(' '));
     let bearer =
@@ -153,10 +154,14 @@ fn signed_token(request: &Parts) -> Option<Token> {
     sent_tokens(request).find_map(|sent| sent.parse().ok())
 }
 
-/// Whether the request carries a secret of `token`. Each comparison takes constant time.
+/// Whether `sent` is a secret of `token`. Each comparison takes constant time.
+pub(super) fn is_secret_of(sent: &str, token: &str) -> bool {
+    token.lines().any(|secret| sent.as_bytes().ct_eq(secret.as_bytes()).into())
+}
+
+/// Whether the request carries a secret of `token`.
 pub(super) fn has_token(request: &Parts, token: &str) -> bool {
-    let is_secret = |sent: &str| token.lines().any(|secret| sent.as_bytes().ct_eq(secret.as_bytes()).into());
-    sent_tokens(request).any(is_secret)
+    sent_tokens(request).any(|sent| is_secret_of(sent, token))
 }
 
 /// Why a check refuses a request, as a code and as a text.
@@ -315,7 +320,7 @@ impl<S: Sync> FromRequestParts<S> for Requester {
     }
 }
 
-/// Middleware that answers 403 to an API request that the access rules forbid.
+/// Middleware that answers 403 to an API request that the access rules forbid. It also records the refusals of programs.
 pub(crate) async fn authorize(
     State(shared): State<HttpState>,
     request: Request,
@@ -323,32 +328,68 @@ pub(crate) async fn authorize(
 ) -> Result<Response, CodedProblem> {
     let (request, body) = request.into_parts();
     let check = if request.method.is_safe() { check_read } else { check_write };
-    let Err((code, reason)) = run_check(check, &request, &shared) else {
-        return Ok(next.run(Request::from_parts(request, body)).await);
+    let Err(refusal) = run_check(check, &request, &shared) else {
+        let is_program = !is_from_browser(&request);
+        let response = next.run(Request::from_parts(request, body)).await;
+        // A route refuses what the scope of the peer's own token excludes, for example.
+        if is_program && response.status() == StatusCode::FORBIDDEN {
+            shared.refusals.record(Cause::MissingRight);
+        }
+        return Ok(response);
     };
-    let mut denial = denial_of(&request, reason);
-    let mut accepts = Vec::new();
-    if !is_monitor(&request) && (!is_on_socket(&request) || is_forwarded(&request.headers)) {
+    // Only a peer warns, and a peer accepts no named token.
+    if let Some(cause) = cause_for_program(&request, refusal.0) {
+        shared.refusals.record(cause);
+    }
+    if request.method.is_safe()
+        && !is_monitor(&request)
+        && let Some(token) = signed_token(&request)
+    {
+        let reader = NamedReader { node: shared.node, token, denial: denial_of(&request, refusal.1) };
+        return Ok(Box::pin(reader.serve(next.run(Request::from_parts(request, body)))).await?);
+    }
+    let answer = explain(&request, &shared, refusal);
+    shared.node.record_denial(denial_of(&request, &answer.problem.1)).await;
+    Err(answer)
+}
+
+/// Returns the answer to a refused request, with the tokens that the node would accept.
+fn explain(request: &Parts, shared: &HttpState, (code, reason): Refusal) -> CodedProblem {
+    let (mut detail, mut accepts) = (reason.to_owned(), Vec::new());
+    if !is_monitor(request) && (!is_on_socket(request) || is_forwarded(&request.headers)) {
         accepts.extend(shared.options.token.is_some().then_some(TokenKind::Write));
     }
-    if request.method.is_safe() && !is_monitor(&request) {
+    if request.method.is_safe() && !is_monitor(request) {
         accepts.extend(shared.options.read_token.is_some().then_some(TokenKind::Read));
-        if let Some(token) = signed_token(&request) {
-            let reader = NamedReader { node: shared.node, token, denial };
-            return Ok(Box::pin(reader.serve(next.run(Request::from_parts(request, body)))).await?);
-        }
         if shared.options.role == Role::Seed {
-            denial.reason += "; this seed also accepts a named read-only token";
+            detail += "; this seed also accepts a named read-only token";
             accepts.push(TokenKind::Named);
         }
     }
-    shared.node.record_denial(denial.clone()).await;
-    let problem = Problem(StatusCode::FORBIDDEN, denial.reason);
-    Err(CodedProblem { problem, code: Some(code), accepts: Some(accepts) })
+    CodedProblem { problem: Problem(StatusCode::FORBIDDEN, detail), code: Some(code), accepts: Some(accepts) }
+}
+
+/// Returns why the access rules have refused a program, or `None` if the client may be a browser or a port scanner.
+fn cause_for_program(request: &Parts, code: Code) -> Option<Cause> {
+    let (path, ends) = (request.uri.path(), request.extensions.get::<Endpoints>()?);
+    if is_from_browser(request) {
+        None
+    } else if matches!(code, Code::ReadOnlyToken) || (is_on_socket(request) && is_local(request)) {
+        Some(Cause::MissingRight)
+    } else if sent_tokens(request).next().is_some() {
+        Some(Cause::WrongToken)
+    } else {
+        let is_from_host = ends.are_on_one_host() && !is_forwarded(&request.headers);
+        // A program in a container has another address.
+        let is_work = !request.method.is_safe()
+            && (is_for_programs(path)
+                || ["/v1/agent/service/", "/v1/agent/check/"].iter().any(|it| path.starts_with(it)));
+        (is_work || (is_from_host && path.starts_with("/v1/"))).then_some(Cause::NoToken)
+    }
 }
 
 /// Describes a refused request by the start of its path. The rest or the query may hold a candidate's ID or a token.
-fn denial_of(request: &Parts, reason: &str) -> Denial {
+pub(super) fn denial_of(request: &Parts, reason: &str) -> Denial {
     let path = request.uri.path();
     let segments = if path.starts_with("/v1/agent/") { 4 } else { 2 };
     let end = path.match_indices('/').nth(segments).map_or(path.len(), |(index, _)| index);
@@ -430,6 +471,31 @@ mod tests {
         assert!(!allows("127.0.0.1", &[], Secure) && !allows("10.0.0.8", &[], Insecure));
         for header in ["Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-IP", "Via"] {
             assert!(!allows("127.0.0.1", &[(header, "127.0.0.1")], Insecure), "{header}");
+        }
+    }
+
+    #[test]
+    fn refusals_of_browsers_and_scanners_do_not_count() {
+        let cause = |remote, method: &str, path, headers: &[_]| {
+            let mut request = request(remote, path, headers);
+            request.method = method.parse().unwrap();
+            cause_for_program(&request, Code::TokenNeeded)
+        };
+        let (host, other) = ("127.0.0.1", "10.0.0.8");
+        assert_eq!(
+            cause(other, "GET", "/v1/members", &[TOKEN, ("sec-fetch-mode", "cors")]),
+            Some(Cause::WrongToken)
+        );
+        assert_eq!(cause(host, "POST", "/v1/broadcast", &[]), Some(Cause::NoToken));
+        for path in ["/v1/registrations/web", "/v1/agent/service/register"] {
+            assert_eq!(cause(other, "PUT", path, &[]), Some(Cause::NoToken));
+            assert_eq!(cause(other, "GET", path, &[]), None);
+        }
+        assert_eq!(cause(other, "POST", "/v1/leave", &[]), None);
+        assert_eq!(cause(host, "POST", "/login.php", &[]), None);
+        assert_eq!(cause(host, "GET", "/v1/members", &[("via", "proxy")]), None);
+        for browser in [("sec-fetch-site", "same-origin"), ("origin", "http://localhost")] {
+            assert_eq!(cause(host, "POST", "/v1/leave", &[TOKEN, browser]), None);
         }
     }
 

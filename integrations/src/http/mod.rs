@@ -42,6 +42,7 @@ mod problems;
 pub(crate) mod prometheus;
 pub(crate) mod proxies;
 pub(crate) mod recent_topics;
+mod refusals;
 pub(crate) mod registrations;
 pub(crate) mod reload;
 pub(crate) mod seed_client;

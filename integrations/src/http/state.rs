@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use crate::Metric;
 use crate::http::problem::Problem;
 use crate::http::recent_topics::RecentTopics;
+use crate::http::refusals::Refusals;
 use crate::http::seed_client::SeedClient;
 use crate::known::KnownMembers;
 use crate::node::NodeApi;
@@ -63,6 +64,7 @@ pub(crate) struct HttpState {
     /// The cluster and the version that a seed last reported.
     pub(crate) cluster_version: watch::Sender<Option<(ClusterId, Version)>>,
     pub(crate) recent_topics: RecentTopics,
+    pub(crate) refusals: Refusals,
     /// The permits for event streams and long polls.
     readers: Arc<Semaphore>,
 }
@@ -79,6 +81,7 @@ impl HttpState {
             known,
             cluster_version: watch::Sender::default(),
             recent_topics: RecentTopics::default(),
+            refusals: Refusals::new(),
             readers: Arc::new(Semaphore::new(READERS_MAX)),
         }
     }

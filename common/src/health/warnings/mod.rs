@@ -390,6 +390,18 @@ kinds! {
         is_urgent: true,
     }
 
+    PROGRAMS_REFUSED {
+        key: "this peer keeps refusing a program",
+        nodes: Nodes::Peers,
+        detail: Detail::Public,
+        meaning: "The peer has [answered programs with status 403](http.md#refused-programs) at least three times, \
+                  over at least 8 s. The warning ends within a minute after the last refusal.",
+        remedy: "Find the program by `ACCESS_DENIED` in the peer's event log, or by its own errors. Give it the \
+                 present secret of `--http-token`, or check the [scope](../operate/teams.md#rejected-requests) of \
+                 the peer's token.",
+        is_urgent: true,
+    }
+
     NO_LINKS {
         key: "no link to any other peer",
         nodes: Nodes::Peers,
