@@ -63,3 +63,29 @@ fn each_cause_names_its_peer_and_a_browser_does_not() {
         })
     });
 }
+
+#[test]
+fn login_of_the_page_logs_only_a_wrong_token() {
+    let mut cluster = form();
+    let peer = add_peer(&mut cluster);
+    let at = http_address(&cluster, peer);
+    let login = |headers: &str| http_request(at, &format!("GET /page/login HTTP/1.1{headers}"), "");
+    let join_token = fs::read_to_string(cluster.path().join("join.token")).unwrap();
+    let signed = format!("\r\nVia: proxy\r\nCoterie-Token: {}", join_token.trim());
+    for (headers, status, text) in [
+        ("", 200, r#"{"login":null,"is_rejected":false}"#),
+        ("\r\nVia: proxy", 403, r#""accepts":["write"]"#),
+        ("\r\nVia: proxy\r\nAuthorization: Bearer sso\r\nCoterie-Token: present", 200, "read and write"),
+        // Each of the following is a denial.
+        ("\r\nVia: proxy\r\nCoterie-Token: wrong", 403, "token_needed"),
+        ("\r\nAuthorization: Bearer wrong", 200, r#"{"login":null,"is_rejected":true}"#),
+        (&signed, 403, "only a seed"),
+    ] {
+        let (answered, head, body) = login(headers);
+        assert!(answered == status && body.contains(text), "{headers}: {answered} {body}");
+        assert!(head.contains("cache-control: no-store"), "{head}");
+    }
+    let denials = || cluster.whole_log(peer).into_iter().filter(|it| it.event == "ACCESS_DENIED");
+    wait_until("the last denial", || denials().any(|it| it.get("reason").contains("only a seed")));
+    assert_eq!(denials().count(), 3);
+}

@@ -27,11 +27,12 @@ const story = async () => {
   });
   const tell = (what, data) => source.dispatchEvent(new MessageEvent(what, { data: JSON.stringify(data) }));
   const answer = async (ended) => {
+    await new Promise((resolve) => setTimeout(resolve));
     say(ended);
     await new Promise((resolve) => setTimeout(resolve));
   };
   const cluster = new Cluster();
-  cluster.follow();
+  await cluster.follow();
   STORY
 };
 story().then(done, (error) => done(`${error}`));

@@ -242,6 +242,36 @@ class ProxyTest(PageCase):
         self.expect_view("seeds", f"{self.front} leader")
         self.expect_view("problems", "^no outage or warning 1 note$", "#summary")
 
+    def test_only_a_wrong_token_is_a_denial_and_the_login_is_named(self):
+        self.programs.run(PROGRAM, "keygen")
+        [key] = self.programs.directory.glob("*.key")
+        self.programs.run(PROGRAM, "token", "--key-file", key, "--drain", "--name", "ann", "--to", "ann.token")
+        self.programs.write("http.token", "secret\n")
+        https = f"127.0.0.1:{self.programs.port()}"
+        self.start_seed("--http", https, "--http-cert", self.pem, "--http-key", self.pem, "--http-token", "http.token")
+
+        def denials():
+            context = ssl.create_default_context(cafile=self.pem)
+            with urllib.request.urlopen(f"https://{https}/metrics", context=context) as response:
+                return int(re.search(r"^coterie_access_denied_total (\d+)", response.read().decode(), re.MULTILINE)[1])
+
+        self.visit(f"https://{https}/#/history")
+        asked = []
+        wait("three checks", lambda: asked.extend(self.browser.asked()) or sum("/login" in it for it in asked) >= 3)
+        self.assertEqual((denials(), self.browser.text("#user:not([hidden])")), (0, ""))
+        self.enter_token("wrong")
+        self.expect("#login[open]", "rejected the token")
+        self.enter_token((self.programs.directory / "ann.token").read_text().strip())
+        self.expect("#user", r"^logged in as ann · operator \(drain\), read-only here$")
+        self.expect("#agreement", "^waiting for the first member")
+        self.assert_view_readable("login-named")
+        self.browser.get("about:blank")
+        self.browser.get(f"https://{https}/#token=secret")
+        self.expect("#user", "^logged in as --http-token · read and write$")
+        self.expect("#agreement", "^waiting for the first member")
+        self.assert_readable("login-secret", tabs=["events"])
+        self.assertEqual(denials(), 1)
+
     def test_page_with_the_read_token_explains_a_rejected_command(self):
         self.programs.run(PROGRAM, "keygen")
         self.programs.write("http.token", "secret\n")
@@ -253,6 +283,7 @@ class ProxyTest(PageCase):
         self.visit(f"https://{https}/")
         self.expect("#login p", "^Enter the token from the file that --http-read-token names")
         self.enter_token("reader")
+        self.expect("#user", "^logged in as --http-read-token · read-only$")
         self.expect("#agreement", "^waiting for the first member")
         self.open_view("history")
         wait("the first event of the cluster", lambda: self.browser.all("#history li"))

@@ -65,6 +65,17 @@ class StubbedCase(PageCase):
 
 
 class StubbedViewsTest(StubbedCase):
+    def test_login_stays_text(self):
+        self.visit("", {"/page/login": {"login": {"name": f"<img src=x>{'w' * 52}", "rights": "<img src=y>"}}})
+        self.expect("#user", "^logged in as <img src=x>w+ · <img src=y>$")
+        self.assertEqual(self.browser.all("img"), [])
+        self.assert_view_readable("login-text")
+
+    def test_rejected_token_is_shown_where_reads_need_none(self):
+        self.visit("", {"/page/login": {"login": None, "is_rejected": True}})
+        self.expect("#user", "^not logged in: the node rejected the token$")
+        self.expect("#counters", "^2 members")
+
     def test_ten_thousand_instances_are_paged_grouped_and_found(self):
         events = [event(epoch, "instance_health", f"event {epoch}", health="healthy") for epoch in range(1, 1001)]
         self.visit("services", {"/v1/view": fleet(), "/v1/history?service=web": history(*events)})

@@ -369,6 +369,11 @@ fn explain(request: &Parts, shared: &HttpState, (code, reason): Refusal) -> Code
     CodedProblem { problem: Problem(StatusCode::FORBIDDEN, detail), code: Some(code), accepts: Some(accepts) }
 }
 
+/// Returns the refusal that a read under `/v1/` would get, unless it has a valid named token. Logs nothing.
+pub(super) fn refuse_members_read(request: &Parts, shared: &HttpState) -> Option<CodedProblem> {
+    run_check(check_members_read, request, shared).err().map(|refusal| explain(request, shared, refusal))
+}
+
 /// Returns why the access rules have refused a program, or `None` if the client may be a browser or a port scanner.
 fn cause_for_program(request: &Parts, code: Code) -> Option<Cause> {
     let (path, ends) = (request.uri.path(), request.extensions.get::<Endpoints>()?);

@@ -27,6 +27,7 @@ pub(crate) mod events;
 pub(crate) mod fuzz;
 mod history;
 pub(crate) mod instances;
+mod login;
 pub(crate) mod long_poll;
 pub(crate) mod members;
 pub(crate) mod messages;

@@ -21,8 +21,8 @@ use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::http::{
-    agreement, candidates, deaths, elections, epochs, events, history, members, messages, metrics, orders,
-    overlay, own_state, problems, prometheus, proxies, registrations, seeds, services, shard_groups,
+    agreement, candidates, deaths, elections, epochs, events, history, login, members, messages, metrics,
+    orders, overlay, own_state, problems, prometheus, proxies, registrations, seeds, services, shard_groups,
     shard_owners, versions,
 };
 use crate::ui;
@@ -91,6 +91,7 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
     router
         .route_layer(from_fn_with_state(shared.clone(), authorize))
         .route("/openapi.json", get(async move |headers: HeaderMap| serve_document(&served, &headers)))
+        .route("/page/login", get(login::login))
         .merge(ui::routes())
         .fallback(unknown_path)
         .method_not_allowed_fallback(move |method: Method, uri: Uri| {

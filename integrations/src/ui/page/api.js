@@ -7,6 +7,12 @@ const ROOT = new URL('..', import.meta.url).pathname.replace(/^\/+/, '/');
 
 const STORAGE_KEY = `coterie-token:${ROOT}`;
 
+const CHECK_TIMEOUT_MS = 10_000;
+
+/** The pause before a failed check of the login is repeated. It is longer for a rejected token, which the node logs each time. */
+const CHECK_PAUSE_MS = 1000;
+const REJECTED_PAUSE_MS = 30_000;
+
 /** Calls `use` with the storage of this tab. Returns null if the browser blocks the storage. */
 const withStorage = (use) => {
   try {
@@ -29,8 +35,14 @@ let token = linkedToken ?? withStorage((storage) => storage.getItem(STORAGE_KEY)
 
 let isPromptDismissed = false;
 
+/** The last check of the login, with its `result` and the time at which it `expiresAt`. Null if the next request must check. */
+let check = null;
+
 /** Why the node, which answers, serves no data: it is starting, or it requires a token. Otherwise null. */
 export let refusal = null;
+
+/** The last answer of `/page/login`: the `login` with its `name` and `rights`, or whether the token `is_rejected`. */
+export let visitor = {};
 
 export const hasToken = () => Boolean(token);
 
@@ -63,7 +75,7 @@ const promptForToken = (problem) => {
   dialog.onclose = () => {
     isPromptDismissed = dialog.returnValue !== 'use';
     if (!isPromptDismissed) {
-      token = input.value.trim();
+      [token, check] = [input.value.trim(), null];
       withStorage((storage) => storage.setItem(STORAGE_KEY, token));
     }
     input.value = '';
@@ -71,8 +83,8 @@ const promptForToken = (problem) => {
   dialog.showModal();
 };
 
-/** Sends a request. If the status is not 2xx, it throws an error, which has a `status` only if the node sent it. */
-export const request = async (path, options = {}) => {
+/** Sends one request. If the status is not 2xx, it throws an error, which has a `status` only if the node sent it. */
+const send = async (path, options) => {
   const sent = token;
   const headers = { ...options.headers };
   // `Authorization` stays free for the login of a proxy.
@@ -80,7 +92,8 @@ export const request = async (path, options = {}) => {
   // The node accepts this header as proof that a write comes from its own page.
   if (options.method) headers['x-requested-with'] = 'fetch';
   const response = await fetch(locate(path), { ...options, headers }).catch((error) => {
-    if (error.name !== 'AbortError') refusal = null;
+    // The node may come back with other tokens.
+    if (error.name !== 'AbortError') [refusal, check] = [null, null];
     throw error;
   });
   if (response.ok) {
@@ -91,13 +104,48 @@ export const request = async (path, options = {}) => {
   const problem = await response.json().catch(() => null);
   const { detail, code } = problem ?? {};
   refusal = code === 'starting' ? detail : null;
-  if (!detail) throw new Error(`a proxy answered with status ${status}`);
-  if (status === 403) {
-    if (!options.method) refusal = `this node requires a token${isPromptDismissed ? '; reload the page to enter it' : ''}`;
+  if (!detail) throw Object.assign(new Error(`a proxy answered with status ${status}`), { problem: {} });
+  throw Object.assign(new Error(detail), { status, problem, sent });
+};
+
+/** If `error` has status 403, asks for a token. Throws the error in any case. */
+const askIfRefused = (error, isWrite) => {
+  if (error.status === 403) {
+    if (!isWrite) refusal = `this node requires a token${isPromptDismissed ? '; reload the page to enter it' : ''}`;
     // The user may have entered another token since this request was sent.
-    const needsToken = sent === token && (options.method || !isPromptDismissed);
+    const needsToken = error.sent === token && (isWrite || !isPromptDismissed);
     // Only a node without a token takes this page's writes for cross-origin ones, so no token would help.
-    if (needsToken && code !== 'cross_origin') promptForToken(problem);
+    if (needsToken && error.problem.code !== 'cross_origin') promptForToken(error.problem);
   }
-  throw Object.assign(new Error(detail), { status });
+  throw error;
+};
+
+const startCheck = () => {
+  const own = { expiresAt: Infinity };
+  own.result = send('/page/login', { signal: AbortSignal.timeout(CHECK_TIMEOUT_MS) }).then((response) => response.json()).then((answer) => {
+    if (check === own) visitor = answer;
+  }, (error) => {
+    own.expiresAt = window.performance.now() + (error.status === 403 && error.sent ? REJECTED_PAUSE_MS : CHECK_PAUSE_MS);
+    if (error.status === 403 && check === own) visitor = {};
+    // A proxy may block or replace only this answer. The other requests then show their own results.
+    const isUnrelated = error.problem ? error.status !== 403 && error.problem.code !== 'starting' : error.name === 'SyntaxError';
+    if (!isUnrelated) throw error;
+  });
+  return own;
+};
+
+/** Throws if the node would refuse a read. It logs each refused read as a denial, but not this check without a token. */
+export const checkLogin = () => {
+  if (!check || window.performance.now() >= check.expiresAt) check = startCheck();
+  return check.result.catch((error) => askIfRefused(error, false));
+};
+
+/** Sends a request. If the status is not 2xx, it throws an error, which has a `status` only if the node sent it. */
+export const request = async (path, options = {}) => {
+  if (path.startsWith('/v1/')) await checkLogin();
+  return send(path, options).catch((error) => {
+    // The token may have been revoked or replaced.
+    if (error.status === 403 && !options.method && error.sent === token) check = null;
+    return askIfRefused(error, Boolean(options.method));
+  });
 };

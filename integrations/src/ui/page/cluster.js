@@ -1,6 +1,6 @@
 // The cluster, as the node behind this page tells it.
 
-import { refusal, request } from './api.js';
+import { checkLogin, refusal, request } from './api.js';
 import { Elections } from './elections.js';
 import { openEvents } from './events.js';
 import { describeUpdate } from './services.js';
@@ -201,7 +201,9 @@ export class Cluster extends EventTarget {
   }
 
   /** Begins to listen, or begins anew. */
-  follow() {
+  async follow() {
+    const mayRead = await checkLogin().then(() => true, () => false);
+    if (!mayRead) return this.#lose();
     this.#source?.close();
     this.#source = openEvents();
     this.#source.onopen = () => this.#found();

@@ -1,6 +1,6 @@
 // The headline: the node's list of problems, and what only the page knows about its connection and the nodes' views.
 
-import { refusal } from './api.js';
+import { refusal, visitor } from './api.js';
 import { abbreviate } from './cluster.js';
 import { make, the } from './dom.js';
 import { failuresOf, selectProblems, summaryOf } from './problems.js';
@@ -48,6 +48,15 @@ const describe = (cluster, isForming) => {
   if (agreement.behind.length > 0) return ['behind', `${text}; ${describeLag(cluster)}`];
   if (cluster.isOverdue || !cluster.hasFreshReport) return ['unknown', 'waiting for the seeds to answer'];
   return ['agreed', `${text}, no problems`];
+};
+
+/** Names the token in use and its rights, if there is one. */
+export const showLogin = () => {
+  const { login, is_rejected: isRejected } = visitor;
+  const parts = login ? ['logged in as ', make('b', {}, make('bdi', {}, login.name)), ` · ${login.rights}`]
+    : isRejected ? ['not logged in: the node rejected the token'] : [];
+  the('user').hidden = parts.length === 0;
+  the('user').replaceChildren(...parts);
 };
 
 /** Updates the headline. `isForming` says that the queried seed is in no cluster yet. */

@@ -6,7 +6,7 @@ import { showDegrees } from './degrees.js';
 import { make, the } from './dom.js';
 import { Drawing } from './drawing.js';
 import { Feeds } from './feeds.js';
-import { showHeadline } from './headline.js';
+import { showHeadline, showLogin } from './headline.js';
 import { isDown } from './nodes.js';
 import { pick, takeOrders } from './orders.js';
 import { blockedElections, stoppedElections, unreachableMembers } from './outages.js';
@@ -201,6 +201,7 @@ const show = () => {
   const epoch = past ?? cluster.epoch;
   const members = cluster.at(epoch);
   showHeadline(cluster, isForming());
+  showLogin();
   the('counters').replaceChildren(...counters(members, epoch));
   const wasOverlayShown = !the('overlay').hidden;
   views.show({ cluster, feeds, route, isConfirmed: isWorkConfirmed(), isPolled: isPolled() });
