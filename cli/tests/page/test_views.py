@@ -41,7 +41,9 @@ def parse_time(text):
     return datetime.fromisoformat(text[:23])
 
 
-class ViewsTest(PageCase):
+class ViewsCase(PageCase):
+    """A test that starts its own nodes."""
+
     def start_seed(self, *options):
         [port] = self.programs.write_seed_list(1)
         self.http, self.nodes = f"127.0.0.1:{self.programs.port()}", {}
@@ -75,6 +77,8 @@ class ViewsTest(PageCase):
     def focused(self):
         return self.browser.switch_to.active_element
 
+
+class ViewsTest(ViewsCase):
     def test_lost_zone_is_visible_and_leads_to_the_evidence(self):
         self.start_seed()
         for zone in "abc":

@@ -1,6 +1,7 @@
 // How a death was found: one sentence, then who did what, and when.
 
 import { make } from './dom.js';
+import { showEpoch } from './parts.js';
 
 const WHY = {
   connection_lost: 'its connection broke',
@@ -92,7 +93,7 @@ export const showDeath = (death, called, light) => {
       ...part('Seed probes', seeds),
       ...part('Decision by the seeds', [
         lit(row('vote', 'seeds', [opened, carried], end, 'dead'), ...voters),
-        lit(row('commit', 'log', [carried, decided], end, `epoch ${death.epoch}`), ...voters),
+        lit(row('commit', 'log', [carried, decided], end, make('span', {}, 'epoch ', showEpoch(death.epoch))), ...voters),
       ]),
       ...part(told.length > TOLD_MAX ? `Notified nodes (last ${TOLD_MAX} of ${told.length})` : 'Notified nodes',
         told.slice(-TOLD_MAX).map(([node, at]) => lit(row(called(node), 'log', [decided, at], end, ''), node)))));

@@ -4,7 +4,7 @@ import { escapeControls, nameOf } from './cluster.js';
 import { groupByCause, showConsequences } from './consequences.js';
 import { make } from './dom.js';
 import { matcherOf } from './listing.js';
-import { counted, note, paginate, pairsOf, showTime, userText } from './parts.js';
+import { counted, note, paginate, pairsOf, showEpoch, showTime, userText } from './parts.js';
 import { keyed } from './patch.js';
 import { hrefWith, link, linkTo } from './routes.js';
 
@@ -120,7 +120,7 @@ export const showConsequence = (event, cluster) => {
 export const showEvent = (event, cluster, isLinked) => {
   const { epoch, at, text, member, former } = event;
   return keyed(`${epoch} ${text}`, make('li', { className: markOf(event) },
-    make('span', { title: `epoch ${epoch}` }, `${epoch}`),
+    showEpoch(epoch),
     showTime(new Date(event.from ?? at)),
     make('div', { className: 'what' },
       sentence(...annotate(text, cluster, [member, former], isLinked ? subjectOf(event) : [])),

@@ -6,7 +6,7 @@ import { showDeath } from './death.js';
 import { make, the } from './dom.js';
 import { loadHistory, showConsequence, showEvent } from './history.js';
 import { describeBuild, describeChange, describeMemberFault, describeSeed, explainUnknownSeeds, showSeedState } from './nodes.js';
-import { note, showTime } from './parts.js';
+import { note, showEpoch, showTime } from './parts.js';
 import { keyed, patch } from './patch.js';
 import { showServices } from './services.js';
 
@@ -121,7 +121,7 @@ export class Panel {
       if (!event.how) return showEvent(event, this.#cluster, true);
       const { epoch, how, life, subject, text, at } = event;
       return keyed(`${epoch} ${how} ${life?.address ?? subject} ${text}`, make('li', { className: how },
-        make('span', { title: `epoch ${epoch}` }, `${epoch}`),
+        showEpoch(epoch),
         showTime(this.#cluster.times.get(epoch) ?? at),
         make('span', { className: 'what' }, text ? `${subject ?? nameOf(life)}: ${text}` : `${nameOf(life)} ${describeChange(how, life.certainty)}`),
         how === 'died' ? make('button', { onclick: () => this.explain(life) }, 'explain') : null,
@@ -152,7 +152,8 @@ export class Panel {
       const [linked, state] = past ? ['', ''] : [linkCount, describeMemberFault(this.#cluster, name, peer.state)];
       const version = describeBuild(this.#cluster.builds.get(life.incarnation));
       const services = past ? '' : showServices(life, this.#cluster.seeds?.drains?.[name]);
-      return { key: name, cells: [member, `#${life.incarnation}`, linked, services, version, tags(life), state], isLit: lit.has(name) };
+      const incarnation = make('span', {}, '#', showEpoch(life.incarnation, 'incarnation'));
+      return { key: name, cells: [member, incarnation, linked, services, version, tags(life), state], isLit: lit.has(name) };
     };
     // Nodes with a different view come first, so that the row limit does not hide them.
     const diverged = new Set(past ? [] : this.#cluster.diverged);
@@ -169,11 +170,11 @@ export class Panel {
     if (!seeds?.seeds.length) return note(problem);
     const state = (seed) => showSeedState(describeSeed(seed, this.#cluster));
     const row = (seed) => {
-      const { epoch = '', sessions = '', build } = seed.status ?? {};
+      const { epoch, sessions = '', build } = seed.status ?? {};
       const name = this.#cluster.names[seed.seed];
       const called = name ? `${name} ${seed.seed}` : seed.seed;
       const button = make('button', { onclick: () => this.#choose(seed.seed) }, called);
-      return { key: seed.seed, cells: [button, `${epoch}`, `${sessions}`, describeBuild(build), state(seed)], isLit: lit.has(seed.seed) };
+      return { key: seed.seed, cells: [button, seed.status ? showEpoch(epoch) : '', `${sessions}`, describeBuild(build), state(seed)], isLit: lit.has(seed.seed) };
     };
     const shown = table(['seed', 'epoch', 'sessions', 'version', 'state'], seeds.seeds.map(row));
     const { version } = this.#cluster;

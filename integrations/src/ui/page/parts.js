@@ -12,6 +12,10 @@ const DAY = new Intl.DateTimeFormat([], { month: 'short', day: 'numeric' });
 const LABELS_MAX = 6;
 const LABEL_LENGTH_MAX = 48;
 
+/** The number of digits above which an epoch is long, as after a restore, and the number that a narrow list then shows. */
+const EPOCH_DIGITS_MAX = 7;
+const EPOCH_DIGITS_SHOWN = 4;
+
 export const note = (...children) => make('p', { className: 'quiet' }, ...children);
 
 /** Returns a user's text, which cannot change the direction of the text around it. */
@@ -30,6 +34,14 @@ export const showTime = (date) => {
   if (!date) return make('time', { title: 'time unknown' });
   const day = date.toDateString() === new Date().toDateString() ? '' : `${DAY.format(date)} `;
   return make('time', { title: date.toISOString() }, day + CLOCK.format(date));
+};
+
+/** Returns an epoch or an incarnation, as its `noun` says. The style sheet may hide the leading digits of a long one. */
+export const showEpoch = (epoch, noun = 'epoch') => {
+  const digits = `${epoch}`;
+  const parts = digits.length <= EPOCH_DIGITS_MAX ? [digits]
+    : [make('span', { className: 'leading' }, digits.slice(0, -EPOCH_DIGITS_SHOWN)), make('span', {}, digits.slice(-EPOCH_DIGITS_SHOWN))];
+  return make('span', { className: 'epoch', title: `${noun} ${digits}` }, ...parts);
 };
 
 /** Returns `key=value` for each entry of tags or metadata. */
