@@ -313,6 +313,9 @@ impl Claims {
     /// The claim of a leader whose lease has ended.
     pub const LEASE_LAPSED: &str = "its lease has run out";
 
+    /// The claim of a member that gives up a shard or a leadership after the report of a failure.
+    pub const WORK_FAILED: &str = "its work has failed";
+
     /// Returns the claims that consist of one.
     pub fn single(subject: &str, text: &str) -> Self {
         let mut claims = Claims::default();
