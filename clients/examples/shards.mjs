@@ -70,6 +70,7 @@ async function campaign() {
     } catch (error) {
       // The other shards continue. The peer pauses a shard that keeps failing.
       console.log(`shard ${line.shard} failed:`, error.message);
+      line.failed = true;
     }
     stopped.push(line);
     // One request is in flight at a time. The shards that stop meanwhile share the next one.

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use coterie_common::history::Claims;
 use coterie_common::state::election::check_name;
 use coterie_common::{KnownLeaders, MemberId, RejectReason, Rejection};
 use coterie_peer::core::{CampaignState, LossReason};
@@ -57,8 +58,9 @@ impl Election {
     ///
     /// The campaign starts at the first poll. It keeps waiting while the seeds have no quorum. If the member is removed
     /// or its lease lapses while it waits, the campaign starts again at the end of the queue. Each call is a separate
-    /// campaign, so a second call in the same election waits behind the first. After five leaderships in a row
-    /// that a panic has ended within 5 s, a new campaign first waits for a pause of up to a minute.
+    /// campaign, so a second call in the same election waits behind the first. After five
+    /// [failed](Leadership::fail) leaderships in a row, a new campaign first waits for a pause while another
+    /// member leads.
     ///
     /// # Errors
     ///
@@ -227,6 +229,17 @@ impl Leadership {
                 Err(Error::Unsure(reason))
             }
         }
+    }
+
+    /// Ends the leadership without waiting for the seeds, and reports that its work has failed. Stop the work
+    /// first.
+    ///
+    /// If the election has no other candidate, the seeds show it as an outage until one campaigns. After five
+    /// failures in a row, this member's new campaigns give way to other leaders for a growing pause. A panic
+    /// that drops the leadership has the same effect.
+    pub fn fail(self) {
+        self.campaign.explain(Claims::WORK_FAILED.to_owned());
+        self.campaign.fail();
     }
 }
 

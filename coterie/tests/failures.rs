@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coterie::testing::TestCluster;
-use coterie::{Candidacy, Leadership, LocalMember};
+use coterie::{Candidacy, Leadership, LocalMember, Shard};
 use coterie_common::base::clock::time_including_suspend;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
@@ -49,6 +49,22 @@ async fn panic_is_an_outage_even_if_the_member_then_leaves() {
     assert!(task.await.unwrap_err().is_panic());
     with_deadline("the leave", member.leave()).await;
     wait_for_end(&cluster, true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reported_failure_of_the_last_leader_is_an_outage() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = member(&cluster).await;
+    with_deadline("the leadership", member.election(JOBS).campaign()).await.unwrap().fail();
+    let address = cluster.seeds[0].address().to_string();
+    eventually("the outage", async || {
+        let mut seed = Observer::open(&Authenticator::default(), &address).await.unwrap();
+        seed.status().await.unwrap();
+        seed.shard_groups().await.unwrap();
+        let stopped = seed.failures().stopped_elections.clone();
+        if stopped == [JOBS] { Ok(()) } else { Err(stopped) }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -128,4 +144,34 @@ async fn wait_in_the_stream_does_not_count_as_work() {
     drop(shard);
     let _retried = with_deadline("the grant after the pause", shards.next()).await.unwrap();
     assert!(time_including_suspend() >= failed_at + Duration::from_secs(1));
+}
+
+/// Lets each attempt at a shard end by `fail` after more than 5 s, until a healthy member gets that shard.
+async fn fail_slowly_until_the_shard_moves(fail: impl AsyncFn(Shard)) {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let (broken, healthy) = (member(&cluster).await, member(&cluster).await);
+    let mut shards = with_deadline("the first candidacy", healthy.shard_group(JOBS, 2).join()).await.unwrap();
+    let mut attempts = with_deadline("the second one", broken.shard_group(JOBS, 2).join()).await.unwrap();
+    for _ in 0..5 {
+        let shard = with_deadline("the next attempt", attempts.next()).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(5_200)).await;
+        fail(shard).await;
+    }
+    let own = with_deadline("the healthy member's share", shards.next()).await.unwrap();
+    assert_ne!(with_deadline("the move", shards.next()).await.unwrap().index(), own.index());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_panics_and_reported_failures_move_the_shard() {
+    let panic = async |shard: Shard| {
+        let task = tokio::spawn(async move {
+            let _shard = shard;
+            panic!("the work failed");
+        });
+        assert!(task.await.unwrap_err().is_panic());
+    };
+    tokio::join!(
+        fail_slowly_until_the_shard_moves(panic),
+        fail_slowly_until_the_shard_moves(async |shard: Shard| shard.fail()),
+    );
 }

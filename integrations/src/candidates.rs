@@ -40,6 +40,17 @@ pub struct Holding {
     pub shard: Option<u32>,
 }
 
+/// A leadership or a shard on which the client has stopped working.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+pub struct StoppedWork {
+    /// The leadership or the shard.
+    #[serde(flatten)]
+    pub holding: Holding,
+    /// Whether the work has failed. Work that keeps failing moves to another candidate.
+    #[serde(default)]
+    pub failed: bool,
+}
+
 /// Accepts `12.0` too, as JSON Schema does. Some libraries read every number as a float, and write it back so.
 fn integer<E: Error>(number: &Number) -> Result<u64, E> {
     let whole = || number.as_f64().filter(|it| *it >= 0.0 && it.fract() == 0.0).map(|it| it as u64);
@@ -121,8 +132,8 @@ pub trait CandidateApi: fmt::Debug + Send + Sync {
     /// process, this cancels the declaration.
     fn renew(&self, id: &str, sender: Option<Arc<Process>>) -> NodeFuture<Result<Duration, CandidateError>>;
 
-    /// Gives up `holdings`, on which the client has stopped working. If one of them is not held, it gives up none.
-    fn release(&self, id: &str, holdings: Vec<Holding>) -> NodeFuture<Result<(), CandidateError>>;
+    /// Gives up the holdings of the `stopped` work. If one of them is not held, it gives up none.
+    fn release(&self, id: &str, stopped: Vec<StoppedWork>) -> NodeFuture<Result<(), CandidateError>>;
 
     /// Ends the candidate at once, because the client has stopped all its work.
     fn withdraw(&self, id: &str) -> NodeFuture<Result<(), CandidateError>>;

@@ -42,7 +42,7 @@ mod versions;
 #[cfg(test)]
 use coterie_test_support as _;
 
-pub use candidates::{CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Holding};
+pub use candidates::{CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Holding, StoppedWork};
 pub use confirmed::query_confirmation_times;
 pub use consul::open_services_directory;
 pub use coterie_common::health::metric::{Metric, MetricDescription, standard_metric_name};

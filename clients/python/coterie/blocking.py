@@ -199,6 +199,14 @@ class Leadership:
         else:
             self.__exit__()
 
+    def fail(self) -> None:
+        """Ends the leadership without waiting for the seeds, and reports that its work has failed. Stop the work first.
+
+        An exception that leaves the `with` block has the same effect.
+        """
+        with contextlib.suppress(StoppedError):
+            self._member._call(self._leadership.fail)
+
     def __enter__(self) -> Leadership:
         return self
 

@@ -127,18 +127,20 @@ class Elections:
                 campaign.resign_at = time.monotonic() + lease.remaining() + DRAINED_LEADER_TIME_MAX
 
     def poll_timers(self) -> float:
-        """Ends the pauses and the drained leaderships whose time is over. Returns when to repeat."""
+        """Ends the pauses that are over or useless, and the overdue drained leaderships. Returns when to repeat."""
         now = time.monotonic()
         for campaign in [it for it in self.campaigns if now >= it.resign_at]:
             _log.warning("the program has not resigned the drained leadership of %s; resigning", campaign.election)
             self.resign(campaign)
         self.pauses.poll(now)
+        self.pauses.end_slow_pauses(lambda election, _: self.leader(election) is None)
         return min([self.pauses.delay_due_at(), *(campaign.resign_at for campaign in self.campaigns)])
 
     def _count_resignation(self, campaign: Campaign) -> None:
         if campaign.has_failed:
             self.pauses.remove_expired(time.monotonic())
             self.pauses.count_end(campaign.election, time.monotonic())
+            self.pauses.count_slow_failure(campaign.election, campaign.elected_at, time.monotonic())
         else:
             self.pauses.restart_count(campaign.election)
 

@@ -630,7 +630,9 @@ class Extension:
         if self.own is not None and sessions:
             is_stopping = self.hand_over_until is not None
             cause = "it is stopping" if is_stopping else self.services.with_drain_cause("it is draining")
-            claims = {"": cause} if hands_over else {}
+            claims = candidacies.claims()
+            if hands_over and len(claims) < signing.CLAIMS_MAX:
+                claims[""] = cause
             due_at = candidacies.poll_update(
                 self.own,
                 bool(for_failures),

@@ -20,6 +20,9 @@ NUMBERS_MAX = 32
 REPORT_TIMEOUT = 1.0
 """Seconds that a leave waits for the commit of the failures. They are a part of the leave's own timeout."""
 
+WORK_FAILED = "its work has failed"
+"""The claim about a shard or a leadership whose work has failed. The seeds compare it with `Claims::WORK_FAILED`."""
+
 _REQUESTS_TO_STOP = (
     KeyboardInterrupt,
     GeneratorExit,

@@ -13,6 +13,7 @@ from .catalog import Catalog, Service
 from .elections import Campaign, Leader
 from .errors import DeadlineError, LeftError, RejectedError, UnsupportedError
 from .extension import Extension
+from .failures import WORK_FAILED
 from .instance_checks import check_instance, check_limits
 from .instances import Health, ServiceInstance, with_reason
 from .options import check_name, check_service, check_tags
@@ -433,6 +434,16 @@ class Leadership:
             )
         else:
             self._member._extension.poll()
+
+    def fail(self) -> None:
+        """Ends the leadership without waiting, and reports that its work has failed. Stop the work first.
+
+        An exception that leaves the `async with` block has the same effect.
+        """
+        self._member._lifetime.check()
+        self._campaign.has_failed, self._campaign.claim = True, WORK_FAILED
+        self._member._extension.elections.resign(self._campaign)
+        self._member._extension.poll()
 
     async def __aenter__(self) -> Leadership:
         return self

@@ -19,6 +19,9 @@ _PURPOSE = "coterie: a member's own wish"
 
 RUMOR_PURPOSE = "coterie: said to everybody"
 
+CLAIMS_MAX = 32
+"""The maximum number of claims in one request."""
+
 CLAIM_BYTES_MAX = 200
 REASON_BYTES_MAX = 64
 

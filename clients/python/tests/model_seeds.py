@@ -30,10 +30,11 @@ class Group:
 
     def __init__(self):
         self.epoch, self.numbers, self.owners = 0, {}, {}
+        self.standby, self.declined = None, []
 
     def grant(self, member, shard):
         self.epoch += 1
-        self.owners[shard] = {**id_of(member), "number": self.numbers.get(member["port"], 1)}, self.epoch
+        self.owners[shard] = {**id_of(member), "number": self.numbers.get(member["port"]) or 1}, self.epoch
 
     def update(self, port, number=None, released=(), **_):
         """Frees the shards of a member that its candidacy does not keep."""
@@ -42,6 +43,13 @@ class Group:
             if owner["port"] == port and (owner["number"] != number or [shard, token] in released):
                 del self.owners[shard]
         self.epoch += self.owners != before
+
+    def decline(self, shards):
+        """Records the shards that an update declines, and lends those that are free to the standby."""
+        self.declined = shards
+        for shard in shards:
+            if self.standby is not None and shard not in self.owners:
+                self.grant(self.standby, shard)
 
     def push(self, needs_lease):
         owned = [{**owner, "grants": [[shard, token, False]]} for shard, (owner, token) in self.owners.items()]
@@ -93,6 +101,10 @@ class Log:
             self.set_services(int(port), last + 1, {"web": {"port": int(tag or 80), "healthy": kind != "mark"}})
         elif kind == "grant":
             self.group.grant(self.members[int(port)], int(tag))
+        elif kind == "standby":
+            self.group.standby = self.members[int(port)]
+        elif kind == "free":
+            self.group.update(int(port))
         elif kind == "lapse":
             self.set_campaigns(int(port), [])
         else:
@@ -231,7 +243,8 @@ class Session:
             return
         kind, log = request["type"].removeprefix("COTERIE_"), self.seed.log
         if kind == "EXTEND":
-            self.send([("EXTENDED", {"version": 4 if "version-4" in self.seed.flags else self.seeds.version})])
+            version = max(self.seeds.version, 6 if "version-6" in self.seed.flags else 0)
+            self.send([("EXTENDED", {"version": 4 if "version-4" in self.seed.flags else version})])
         elif kind == "PING":
             self.on_ping(request.get("nonce"))
         elif kind == "CLUSTER" and log is not None:
@@ -257,8 +270,8 @@ class Session:
             self.on_quorum_request(kind, request)
 
     def on_ping(self, nonce):
-        log = self.seed.log
-        self.send([("CLUSTER_VERSION", {"version": self.seeds.cluster_version})])
+        log, version = self.seed.log, 6 if "version-6" in self.seed.flags else self.seeds.cluster_version
+        self.send([("CLUSTER_VERSION", {"version": version})])
         self.send([("PONG", {"ready": self.seed.has_quorum})])
         if nonce and log is not None and log.has_leases:
             granted = self.member["incarnation"] if self.member and log.has(self.member) else None
@@ -285,7 +298,10 @@ class Session:
             log.set_services(port, request["sequence"], request["services"])
             self.seeds.push()
         elif kind == "SET_RECORD" and log.has(request):
-            log.group.update(port, **next(iter(request["record"]["shard_groups"]), {}))
+            record = request["record"]
+            failing = record.get("failing_shard_groups") or {"candidacies": record["shard_groups"], "declined": []}
+            log.group.update(port, **next(iter(failing["candidacies"]), {}))
+            log.group.decline([shard for _, shards in failing["declined"] for shard in shards])
             self.seeds.push()
             self.send([("RECORD_UPDATED", {"kind": "shard_groups", "sequence": request["sequence"], "refused": []})])
         elif kind == "SET_CAMPAIGNS" and log.has(request):

@@ -52,7 +52,7 @@ class Program:
     def __init__(self, seeds):
         self.seeds = seeds
         self.member = self.candidacy = None
-        self.tasks, self.changes = [], []
+        self.tasks, self.changes, self.has_warned = [], [], False
         self.campaigns, self.resigned, self.tokens, self.shards = [], 0, [], []
 
     def start(self, work):
@@ -61,9 +61,20 @@ class Program:
 
     async def join(self, seeds):
         self.member = await coterie.aio.join(OWN_ADDRESS, seeds=map(seed_address, seeds), leases=True)
+        self.watch_warnings(self.member._extension._warnings)
         async for change in self.member.changes(updates=True):
             if change.member.address != OWN_ADDRESS:
                 self.changes.append(change)
+
+    def watch_warnings(self, warnings):
+        """Python has no call that returns a member's own health warnings."""
+
+        def poll(*arguments, real=warnings.poll):
+            texts = real(*arguments)
+            self.has_warned |= any("keeps failing" in text for text in texts)
+            return texts
+
+        warnings.poll = poll
 
     async def campaign(self):
         leadership = await self.member.election(ELECTION).campaign()
@@ -119,6 +130,8 @@ class Program:
             "owners": listed(str(it["port"]) for log in logs for _, (it, _) in sorted(log.group.owners.items())),
             "ports": listed(short(instance.address) for instance in self.member.catalog().instances("web")),
             "candidacy": "joined" if self.candidacy else "waiting",
+            "declined": listed(str(shard) for log in logs for shard in log.group.declined),
+            "warned": "yes" if self.has_warned else "no",
             "updates": str(self.seeds.update_count),
         }
 
@@ -143,6 +156,8 @@ class ConformanceTest(unittest.TestCase):
                     await program.candidacy.__aexit__(OSError, OSError())
                 elif verb == "work":
                     program.start(program.work())
+                elif verb == "release" and words == ["failed"]:
+                    await program.shards.pop(0).__aexit__(OSError, OSError())
                 elif verb == "release":
                     program.shards.pop(0).release()
                 elif verb == "advertise":

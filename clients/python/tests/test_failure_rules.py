@@ -53,6 +53,24 @@ class PausesTest(unittest.TestCase):
                 self.fail_at(0)
             self.assertEqual(self.fail_at(start, duration), is_paused, (ends, start, duration))
 
+    def slow_pauses(self, seconds, gap=0):
+        """Returns the pause after each failure. Each attempt takes `seconds`, and follows the pause and `gap`."""
+        pauses, now, lengths = Pauses("%s has failed"), 0, []
+        for _ in range(50):
+            pauses.count_slow_failure(7, now, now + seconds)
+            lengths.append(pauses.due_at - now - seconds if pauses.paused else 0)
+            now += seconds + lengths[-1] + gap
+            pauses.poll(now)
+        return lengths
+
+    def test_pause_after_slow_failures_doubles_from_the_attempt_to_ten_minutes(self):
+        self.assertEqual(self.slow_pauses(6)[:13], [0, 0, 0, 0, 6, 12, 24, 48, 96, 192, 384, 600, 600])
+        self.assertEqual([self.slow_pauses(299)[-1], self.slow_pauses(6, 293)[-1]], [600, 600])
+
+    def test_failures_five_minutes_apart_cause_no_pause(self):
+        for seconds, gap in [(300, 0), (6, 294), (3_600, 0), (6, 3_600)]:
+            self.assertEqual(set(self.slow_pauses(seconds, gap)), {0})
+
     def test_many_pauses_share_one_end_and_one_warning(self):
         for work, _ in itertools.product(range(1, 1_001), range(5)):
             self.fail_at(work / 1_000, work=work)
@@ -88,14 +106,15 @@ class FailureTest(rules.ScriptedTest):
         super().setUp()
         self.seeds.version = self.seeds.cluster_version = 6
 
-    async def release(self, times, held_for=0):
-        """Takes shard 2 and releases it without a request."""
+    async def release(self, times, held_for=0, error=OSError):
+        """Takes shard 2 and releases it without a request, by `error` unless that is None."""
         for _ in range(times):
             self.seeds.grant([2])
             with contextlib.suppress(OSError):
                 async with await self.candidacy.next(0.1):
                     await asyncio.sleep(held_for)
-                    raise OSError
+                    if error is not None:
+                        raise error
             await asyncio.sleep(0.03)
 
     async def campaign(self):
@@ -126,7 +145,7 @@ class FailingShardTest(FailureTest):
     async def test_slow_or_requested_releases_cause_no_pause(self):
         async with await self.start():
             await self.own()
-            await self.release(10, held_for=5)
+            await self.release(10, held_for=5, error=None)
             for _ in range(10):
                 self.seeds.grant([2])
                 async with await self.candidacy.next(0.1) as shard:

@@ -63,6 +63,31 @@ class BlockingTest(ClusterTest):
         # Ten grants would need pauses of more than `DEADLINE` in total.
         self.assertEqual([5 <= count < 10 for count in grants.values()], [True, True])
 
+    def claims(self, subject, cause):
+        """Returns the claim of each entry in the history of `subject` that has this kind of cause."""
+        events = self.get(f"/v1/history?{subject}")["events"]
+        return list({it["epoch"]: it.get("claim") for it in events if it["cause"]["kind"] == cause}.values())
+
+    def test_slow_exceptions_and_reports_move_the_shard(self):
+        healthy, broken = (self.join().shard_group("slow", 2).join(DEADLINE) for _ in range(2))
+        broken.next(DEADLINE).release()
+        for attempt in range(5):
+            with contextlib.suppress(TimeoutError), broken.next(DEADLINE) as shard:
+                self.assertFalse(shard.release_requested(5.1))
+                if attempt % 2:
+                    raise TimeoutError
+                shard.fail()
+        with healthy.next(DEADLINE), healthy.next(DEADLINE):
+            # The first release is that of the healthy worker, on request.
+            expected = [None, *["its work has failed"] * 5]
+            wait_until(lambda: self.claims("shard_group=slow", "released")[1:] == expected, "the claims")
+
+    def test_reported_failure_ends_the_leadership(self):
+        with self.join().election("reported").campaign(DEADLINE) as leadership:
+            leadership.fail()
+            self.assertFalse(leadership.is_leader())
+        wait_until(lambda: self.claims("election=reported", "failed") == ["its work has failed"], "the failure")
+
     def test_group_stays_listed_only_after_an_error(self):
         for number, (error, is_failure) in enumerate([(OSError, True), (KeyboardInterrupt, False)]):
             with self.assertRaises(error), self.join().shard_group(f"candidacy-{number}", 1).join(DEADLINE):

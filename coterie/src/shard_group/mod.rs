@@ -140,8 +140,8 @@ fn to_error(rejection: Rejection) -> Error {
 ///
 /// Dropping it withdraws within 50 ms, without waiting. That counts as a failure if a panic drops it, or if the member is
 /// dropped with it, as when `main` returns an error. The seeds show a group whose last candidate has failed as an outage.
-/// After five quick failures in a row, the member delays its next [`ShardGroup::join`] in that group.
-/// To end on purpose, call [`withdraw`](Self::withdraw) or [`LocalMember::leave`].
+/// After five failures in a row, the member delays its next [`ShardGroup::join`] in that group while another
+/// candidate works. To end on purpose, call [`withdraw`](Self::withdraw) or [`LocalMember::leave`].
 ///
 /// It keeps the member running, as a clone of the [`LocalMember`] does.
 #[derive(Debug)]

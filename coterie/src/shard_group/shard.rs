@@ -13,7 +13,8 @@ use crate::member::LocalMember;
 ///
 /// If you drop a shard that way five times in a row, each within 5 s of taking it, its work counts as failing. This
 /// candidacy then does not get it for a pause that doubles from 1 s to a minute. From cluster version 6, another
-/// candidate owns it meanwhile.
+/// candidate owns it meanwhile. Slower work counts as failing only if you call [`fail`](Self::fail), or a
+/// panic drops the shard.
 ///
 /// With leases, no other owner starts before a deadline from [`LocalMember::active_until`] unless you drop the shard. That
 /// holds even if the shard is lost earlier. The handle keeps the member running, as a clone of the [`LocalMember`] does.
@@ -82,5 +83,14 @@ impl Shard {
             ShardState::Lost(reason) => reason,
             ShardState::Owned | ShardState::ReleaseRequested => LossReason::Left,
         }
+    }
+
+    /// Releases the shard, and reports that its work has failed. Stop the work first.
+    ///
+    /// The seeds grant the shard again, usually to this member. After five failures in a row, each within 5
+    /// minutes of the one before, another candidate gets it for a growing pause. A panic that drops the shard
+    /// has the same effect.
+    pub fn fail(self) {
+        self.handle.mark_failed();
     }
 }

@@ -23,7 +23,7 @@ use humantime::format_duration;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::candidates::{CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Holding};
+use crate::candidates::{CandidateApi, CandidateError, CandidateEvent, CandidateTarget, StoppedWork};
 use crate::http::body::RequestBody;
 use crate::http::client::Client;
 use crate::http::elections::{ElectionName, check_cluster_version};
@@ -79,8 +79,8 @@ pub(crate) struct RenewalJson {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(untagged)]
 pub(crate) enum ReleaseJson {
-    One(Holding),
-    Many(Vec<Holding>),
+    One(StoppedWork),
+    Many(Vec<StoppedWork>),
 }
 
 impl ReleaseJson {
@@ -93,10 +93,10 @@ impl ReleaseJson {
         }
     }
 
-    fn into_holdings(self) -> Vec<Holding> {
+    fn into_list(self) -> Vec<StoppedWork> {
         match self {
-            ReleaseJson::One(holding) => vec![holding],
-            ReleaseJson::Many(holdings) => holdings,
+            ReleaseJson::One(stopped) => vec![stopped],
+            ReleaseJson::Many(stopped) => stopped,
         }
     }
 }
@@ -214,7 +214,7 @@ pub(crate) async fn renew_candidate(
 ///
 /// Stop the work first, because the successor starts at once. The candidate stays. The body may be the `leading` or
 /// `release` line itself, or an array of such lines. If the candidate does not hold one of them, the status is 409 and
-/// nothing is released.
+/// nothing is released. Add `"failed": true` to each line whose work has failed.
 #[utoipa::path(
     post,
     path = "/v1/candidates/{id}/release",
@@ -233,7 +233,7 @@ pub(crate) async fn release_holding(
             r#"{error}; send a JSON object such as {{"token": 12}} or {{"token": 12, "shard": 3}}, or an array of them"#
         ))
     })?;
-    candidates.release(&path?.0, release.into_holdings()).await?;
+    candidates.release(&path?.0, release.into_list()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -299,6 +299,7 @@ fn line(event: &CandidateEvent) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::candidates::Holding;
 
     #[test]
     fn only_the_routes_of_candidates_match() {
@@ -318,7 +319,16 @@ mod tests {
         let lines: Vec<_> = (0..GROUP_SHARDS_MAX).map(line).collect();
         let body = serde_json::to_vec(&lines).unwrap();
         assert!(body.len() <= coterie_common::base::limits::CONTENT_BYTES_MAX);
-        assert_eq!(ReleaseJson::parse(&body).unwrap().into_holdings().len(), lines.len());
+        assert_eq!(ReleaseJson::parse(&body).unwrap().into_list().len(), lines.len());
+    }
+
+    #[test]
+    fn each_line_of_a_release_can_report_a_failure() {
+        let body = br#"[{"event":"leading","token":12.0,"shard":3,"failed":true},{"token":12,"shard":4}]"#;
+        let stopped =
+            |shard, failed| StoppedWork { holding: Holding { token: 12, shard: Some(shard) }, failed };
+        assert_eq!(ReleaseJson::parse(body).unwrap().into_list(), [stopped(3, true), stopped(4, false)]);
+        assert!(ReleaseJson::parse(br#"{"token":12,"failed":"yes"}"#).is_err());
     }
 
     #[test]

@@ -67,6 +67,8 @@ pub enum CandidacyRequest {
     Taken(Vec<(u32, u64)>),
     /// The application has stopped working on these shards, each named with its token. They may be lost already.
     Release(Vec<(u32, u64)>),
+    /// Like `Release`, for shards whose work has failed.
+    ReleaseFailed(Vec<(u32, u64)>),
     /// The application has found the lease of a shard expired, on a clock that includes suspend. It may still be working.
     LeaseExpired {
         /// The shard.

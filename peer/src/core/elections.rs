@@ -197,7 +197,7 @@ impl Elections {
 
     fn count_failure(&mut self, cx: &mut Context, election: &str, elected_at: Option<Instant>) {
         let Some(elected_at) = elected_at else { return };
-        if let Some(pause) = self.pauses.count_end(election.to_owned(), Attempt::at(elected_at), cx.now) {
+        if let Some(pause) = self.pauses.count_failure(election.to_owned(), Attempt::at(elected_at), cx.now) {
             let line = EventLine::new("LEADER_FAILING").with("election", election);
             cx.log(line.with("pause_ms", pause.as_millis() as u64));
         }
@@ -408,9 +408,10 @@ impl Elections {
 
     // ---- time ----
 
-    /// Ends the pauses that are over, and warns of the others.
+    /// Ends the pauses that are over or useless, and warns of the others.
     pub(crate) fn poll_pauses(&mut self, cx: &mut Context) {
         self.pauses.poll(cx.now);
+        self.pauses.end_slow_pauses(|election, _| !self.leaders.elections.contains_key(election));
         let reason = self.pauses.paused().next().map(|election| {
             format!(
                 "this peer delays new campaigns in {election}; check the errors of the program that leads"

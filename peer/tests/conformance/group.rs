@@ -18,6 +18,10 @@ pub(super) struct Group {
     numbers: BTreeMap<MemberId, u64>,
     /// The owner and the token of each shard.
     pub(super) owners: BTreeMap<u32, (CandidateId, u64)>,
+    /// The member that gets the declined shards.
+    pub(super) standby: Option<MemberId>,
+    /// The shards that the last update declines.
+    pub(super) declined: Vec<u32>,
 }
 
 impl Group {
@@ -36,6 +40,16 @@ impl Group {
                     .is_none_or(|it| it.number != owner.number || it.released.contains(&(*shard, *token)))
         });
         self.epoch += u64::from(freed.count() > 0);
+    }
+
+    /// Records the shards that an update declines, and lends those that are free to the standby.
+    pub(super) fn decline(&mut self, shards: Vec<u32>) {
+        for shard in &shards {
+            if let Some(standby) = self.standby.filter(|_| !self.owners.contains_key(shard)) {
+                self.grant(standby, *shard);
+            }
+        }
+        self.declined = shards;
     }
 
     pub(super) fn push(&self, needs_lease: bool) -> SessionMessage {

@@ -117,6 +117,8 @@ impl Log {
             }
             "campaign" => self.set_campaigns(port, &[1]),
             "grant" => self.group.grant(self.members[&port].id, tag.parse().unwrap()),
+            "standby" => self.group.standby = Some(self.members[&port].id),
+            "free" => self.group.update(self.members[&port].id, None),
             "lapse" => self.set_campaigns(port, &[]),
             _ => panic!("unknown entry {kind:?}"),
         }

@@ -114,10 +114,12 @@ fn play(steps: &[Step], rng_seed: u8) -> Result<(), String> {
             }
             ("release", Some(program)) => {
                 let (shard, token, _) = program.shards.remove(0);
-                seeds.inputs.push_back(Input::Candidacy(
-                    program.candidacy.0,
-                    CandidacyRequest::Release(vec![(shard, token)]),
-                ));
+                let release = if step.has("failed") {
+                    CandidacyRequest::ReleaseFailed
+                } else {
+                    CandidacyRequest::Release
+                };
+                seeds.inputs.push_back(Input::Candidacy(program.candidacy.0, release(vec![(shard, token)])));
             }
             ("after", Some(program)) => {
                 let end = program.now + humantime::parse_duration(step.words[1]).unwrap();
@@ -142,6 +144,8 @@ struct Program {
     now: Instant,
     resets: usize,
     is_active: bool,
+    /// Whether the peer has had a health warning of failing work.
+    has_warned: bool,
     campaign: (CampaignId, CampaignState),
     /// The latest candidacy, and whether the seeds have accepted it.
     candidacy: (CandidacyId, bool),
@@ -165,6 +169,7 @@ impl Program {
             now: Instant::START,
             resets: 0,
             is_active: false,
+            has_warned: false,
             campaign: (CampaignId(0), CampaignState::Waiting),
             candidacy: (CandidacyId(0), false),
             resigned: 0,
@@ -222,6 +227,7 @@ impl Program {
                 self.shards.iter_mut().for_each(|(_, _, loss)| *loss = loss.or(Some(reason)));
             }
             Effect::Candidacy(_, CandidacyEvent::Joined) => self.candidacy.1 = true,
+            Effect::Warn(text) => self.has_warned |= text.contains("keeps failing"),
             Effect::Exit(result) => panic!("the peer exits with {result:?}"),
             _ => {}
         }
@@ -282,6 +288,8 @@ impl Program {
                 catalog.instances("web").map(|instance| instance.address().port().to_string()).collect()
             }
             "candidacy" => vec![if self.candidacy.1 { "joined" } else { "waiting" }.to_owned()],
+            "declined" => seeds.first_log().unwrap().group.declined.iter().map(u32::to_string).collect(),
+            "warned" => vec![if self.has_warned { "yes" } else { "no" }.to_owned()],
             "updates" => vec![seeds.updates.to_string()],
             _ => panic!("unknown key {key:?}"),
         };

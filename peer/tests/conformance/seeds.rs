@@ -224,7 +224,8 @@ impl Seeds {
     fn handle_ping(&mut self, slot: SeedSlot, nonce: u64) {
         let Session { seed, member, .. } = self.sessions[&slot];
         let (address, ready) = (address(SEED_PORTS + seed), self.seed(slot).has_quorum);
-        self.send(slot, [SessionMessage::ClusterVersion(Version::FIFTH)]);
+        let version = if self.seed(slot).start.has("version-6") { Version::SIXTH } else { Version::FIFTH };
+        self.send(slot, [SessionMessage::ClusterVersion(version)]);
         self.send_frame(slot, Message::Pong { nonce, address, run_id: None, incarnation: None, ready });
         if let Some(log) = self.logs.get(&self.seed(slot).log).filter(|log| log.has_leases) {
             let granted = member.filter(|id| log.get(*id).is_some()).map(|id| id.incarnation);
@@ -341,10 +342,13 @@ impl Seeds {
         let log = self.log(slot);
         match action {
             OwnAction::Record(update) => {
-                let Record::ShardGroups(candidacies) = &update.record else {
-                    panic!("no step causes {update:?}")
+                let (candidacies, declined) = match &update.record {
+                    Record::ShardGroups(candidacies) => (candidacies, None),
+                    Record::FailingShardGroups(record) => (&record.candidacies, record.declined.first()),
+                    _ => panic!("no step causes {update:?}"),
                 };
                 log.group.update(update.member, candidacies.first());
+                log.group.decline(declined.map(|(_, shards)| shards.clone()).unwrap_or_default());
                 self.push_all();
                 let answer = RecordAnswer {
                     kind: update.record.kind(),

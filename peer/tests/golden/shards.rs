@@ -31,6 +31,7 @@ pub(super) fn parse_request(words: Words<'_>) -> Input {
             CandidacyRequest::LeaseExpired { shard, token }
         }
         "release" => CandidacyRequest::Release(words.from(2).0.iter().map(holding).collect()),
+        "release-failed" => CandidacyRequest::ReleaseFailed(words.from(2).0.iter().map(holding).collect()),
         "withdraw" => CandidacyRequest::Withdraw,
         "fail" => CandidacyRequest::Fail,
         other => panic!("unknown request {other:?}"),

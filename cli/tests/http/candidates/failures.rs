@@ -1,11 +1,14 @@
 //! HTTP workers that crash, fail on their shards, or end on purpose.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use coterie_common::history::Claims;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
 use coterie_common::state::shard_group::GroupSummary;
 use coterie_common::wire::message::Failures;
+use serde_json::Value;
 
 use super::{ELECTION, form, group, lead, shards_of, wait_for_metric, write};
 use crate::common::candidate::{Candidate, Line};
@@ -44,6 +47,28 @@ fn fail(worker: &Candidate, mut line: Line) -> Line {
     }
     assert_eq!(worker.release(&line.json), 204);
     line
+}
+
+/// Releases `line` with the report of a failure.
+fn report_failure(worker: &Candidate, line: &Line) {
+    let mut body = line.json.clone();
+    body["failed"] = true.into();
+    assert_eq!(worker.release(&body), 204);
+}
+
+/// Works on `line` for longer than a quick end may take, and then reports a failure.
+fn fail_slowly(worker: &Candidate, line: &Line) {
+    std::thread::sleep(Duration::from_millis(5_200));
+    report_failure(worker, line);
+}
+
+/// Returns the claim of each entry in the history of `subject` that has this kind of cause.
+fn claims(peer: std::net::SocketAddr, subject: &str, cause: &str) -> Vec<Option<String>> {
+    let history = json(peer, &format!("/v1/history?{subject}"));
+    let mut events: Vec<&Value> = history["events"].as_array().unwrap().iter().collect();
+    events.retain(|it| it["cause"]["kind"] == cause);
+    events.dedup_by_key(|it| it["epoch"].clone());
+    events.iter().map(|it| it["claim"].as_str().map(str::to_owned)).collect()
 }
 
 /// Starts two workers in a group of two shards, and returns each with its shard.
@@ -103,6 +128,44 @@ fn shard_of_a_failing_worker_reaches_a_healthy_one_and_returns() {
     assert_eq!(healthy.release(&healthy.expect("release").json), 204);
     assert_eq!(failing.expect("leading").json["shard"], last.json["shard"]);
     assert_eq!(observe(&cluster).1, Failures::default());
+}
+
+#[test]
+fn history_tells_a_reported_failure_from_a_plain_release() {
+    let (_cluster, [peer]) = form(&[], &[]);
+    for target in [ELECTION, &group(1)] {
+        let (worker, line) = lead(peer, target);
+        report_failure(&worker, &line);
+        assert_eq!(worker.release(&worker.expect("leading").json), 204);
+        worker.expect("leading");
+        assert_eq!(worker.withdraw(), 204);
+    }
+    let failed = Some(Claims::WORK_FAILED.to_owned());
+    assert_eq!(claims(peer, "shard_group=jobs", "released"), [failed.clone(), None]);
+    assert_eq!(claims(peer, "election=jobs", "failed"), [failed]);
+}
+
+#[test]
+fn slow_failures_move_the_shard_to_a_healthy_worker() {
+    let (_cluster, peers) = form(&[], &[]);
+    let [(failing, line), (healthy, _)] = two_workers(peers);
+    fail_slowly(&failing, &line);
+    (1..ENDS_BEFORE_PAUSE).for_each(|_| fail_slowly(&failing, &failing.expect("leading")));
+    assert_eq!(healthy.expect("leading").json["shard"], line.json["shard"]);
+}
+
+/// After a pause that has run its course, the sixth failure would start the next one.
+#[test]
+fn slow_pause_of_a_sole_worker_ends_and_restarts_the_count() {
+    let (mut cluster, [peer]) = form(&[], &[]);
+    let (worker, mut line) = lead(peer, &group(1));
+    for _ in 0..=ENDS_BEFORE_PAUSE {
+        fail_slowly(&worker, &line);
+        line = worker.expect("leading");
+    }
+    assert_eq!(worker.withdraw(), 204);
+    cluster.wait_for_all("HTTP_CANDIDATE_ENDED", &[1]);
+    assert_eq!(count_events(&cluster, 1, "SHARD_FAILING"), 1);
 }
 
 #[test]

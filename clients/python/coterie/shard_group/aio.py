@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 from ..errors import DeadlineError, LeftError, RejectedError
+from ..failures import is_failure
 from ..options import check_name
 from ..shards import Shards
 from ..topics import TopicState
@@ -192,8 +193,8 @@ class Shard(ShardHandle):
     async def __aenter__(self) -> Shard:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        self._link.release(self._held)
+    async def __aexit__(self, _type: object = None, error: object = None, *_: object) -> None:
+        self._link.release(self._held, is_failure(error))
 
 
 class OwnerChanges(AsyncIterator[ShardOwners]):

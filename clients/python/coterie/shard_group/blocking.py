@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
+from ..failures import is_failure
 from ..loop_thread import StoppedError
 from . import aio
 from .handles import ShardHandle
@@ -113,8 +114,8 @@ class Shard(ShardHandle):
     def __enter__(self) -> Shard:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._link.release(self._held)
+    def __exit__(self, _type: object = None, error: object = None, *_: object) -> None:
+        self._link.release(self._held, is_failure(error))
 
 
 class OwnerChanges(Iterator[ShardOwners]):

@@ -27,7 +27,7 @@ from ..records import Record, RecordKind, RecordSender
 from ..topics import Topics
 from ..view import MemberId
 from .candidacy import HeldShard, OwnCandidacy, Submission
-from .table import KIND, has_vacancy
+from .table import KIND, has_steady_owner, has_vacancy
 
 CANDIDACIES_MAX = 32
 """The maximum number of one member's candidacies."""
@@ -89,18 +89,23 @@ class Candidacies:
         self.candidacies.append(candidacy)
         return candidacy
 
-    def release(self, shard: HeldShard) -> None:
+    def release(self, shard: HeldShard, has_failed: bool) -> None:
         """Gives up a shard on which the program has stopped working."""
         self.lost.on_stopped(shard)
         if shard.submission.release(shard):
             self.sender.mark_changed()
             for candidacy in self.candidacies:
                 if candidacy.submission is shard.submission:
-                    candidacy.on_released(shard)
+                    candidacy.on_released(shard, has_failed)
         # No further release is expected, so waiting for the update in flight would only add a commit to the move.
         if not shard.submission.requested:
             self.sender.expedite()
         shard.wake()
+
+    def claims(self) -> dict[str, str]:
+        """Returns the claim about each group in which the record releases a shard whose work has failed."""
+        failing = (it for it in self.candidacies if it.submission is not None and it.submission.failed)
+        return {it.topic.name: failures.WORK_FAILED for it in failing}
 
     # ---- the seeds ----
 
@@ -255,21 +260,28 @@ class Candidacies:
         has_failed = submission is not None and candidacy.ends_by_failure(submission)
         if has_failed and not self.pauses.overlaps_last_end(group, accepted_at):
             self.pauses.count_end(group, now)
+            self.pauses.count_slow_failure(group, candidacy.granted_at or accepted_at, now, candidacy.first_token)
+        elif not has_failed:
+            self.pauses.restart_slow_count(group)
 
     def _follow(self, candidacy: OwnCandidacy, own: MemberId) -> bool:
         """Returns False if the seeds have taken a shard from the candidacy."""
         state = self._topics.state(candidacy.topic)
         outcome = None if state is None else candidacy.follow(own, state, self._lease if self.lost.has_lease else None)
         # The seeds accept that a candidacy declines a shard only while it is the owner, so it must say so again.
-        if outcome == "record_changed" or (outcome == "held_back" and self._has_sent_failures):
+        if outcome == "record_changed" or (outcome == "declines_due" and self._has_sent_failures):
             self.sender.mark_changed()
         return outcome != "dispossessed"
 
     def _submit(self, candidacy: OwnCandidacy) -> None:
-        if not candidacy.has_joined and candidacy.topic.name in self.pauses.paused:
+        group = candidacy.topic.name
+        if group in self.pauses.paused:
             state = self._topics.state(candidacy.topic)
+            if state is not None:
+                table = state.content
+                self.pauses.end_slow_pauses(lambda it, token: it == group and not has_steady_owner(table, token))
             is_vacant = state is not None and has_vacancy(state.content)
-            if self.pauses.delays(candidacy.topic.name, time.monotonic(), is_vacant):
+            if not candidacy.has_joined and self.pauses.delays(group, time.monotonic(), is_vacant):
                 return
         # Without a push from a connected seed, the member cannot know whether it needs a lease.
         may_submit = not self.lacks_lease and self._topics.needs_lease(candidacy.topic) is not None

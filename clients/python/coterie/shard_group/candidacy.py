@@ -43,6 +43,8 @@ class Submission:
     """The held shards whose release is requested, each with the time of the request, oldest first."""
     released: dict[int, int] = field(default_factory=dict)
     """The released shards that the topic still assigns to this number, each with its token."""
+    failed: set[int] = field(default_factory=set)
+    """Those of them that the program has released without a request, and because of a failure."""
     has_filled_update: bool = False
     """Whether its releases took the last room in the last update, so that others may wait."""
 
@@ -116,6 +118,8 @@ class OwnCandidacy:
         """When the seeds first accepted it, until its end is counted."""
         self.granted_at: float | None = None
         """When it got its first shard."""
+        self.first_token = 0
+        """The fencing token of that shard."""
         self.retry_at: float | None = None
         """Until when it is not submitted, after a refusal."""
         self._retry_delay = 0.0
@@ -152,12 +156,17 @@ class OwnCandidacy:
         """Keeps a shard from the program. Returns False if the program has already taken it."""
         return (self.offers.pop(shard.index, None) or self._held_back.pop(shard.index, None)) is not None
 
-    def on_released(self, shard: HeldShard) -> None:
+    def on_released(self, shard: HeldShard, has_failed: bool) -> None:
         """Counts the program's release of a shard that was held under the current number."""
         now = time.monotonic()
         self.pauses.on_stopped(shard.index, now - shard.taken_at)
         if shard.loss == "released" and not shard.is_release_requested and not self.is_ending:
             self.pauses.count_end(shard.index, now)
+            if has_failed:
+                shard.submission.failed.add(shard.index)
+                self.pauses.count_slow_failure(shard.index, shard.taken_at, now)
+            else:
+                self.pauses.restart_slow_count(shard.index)
 
     def on_accepted(self) -> None:
         if self._retry_delay:
@@ -233,11 +242,11 @@ class OwnCandidacy:
 
     def follow(
         self, own: MemberId, state: TopicState[Table], lease: Lease | None
-    ) -> Literal["consistent", "record_changed", "held_back", "dispossessed"]:
+    ) -> Literal["consistent", "record_changed", "declines_due", "dispossessed"]:
         """Passes the new grants and requests of the group's topic to the program.
 
-        The result is `dispossessed` if the seeds no longer assign the candidacy a shard that it holds, and `held_back`
-        if they have granted it a paused shard.
+        The result is `dispossessed` if the seeds no longer assign the candidacy a shard that it holds. It is
+        `declines_due` if they have granted it a paused shard, or a pause has ended early.
         """
         submission = self.submission
         if submission is None or submission.followed == state.epoch:
@@ -254,6 +263,9 @@ class OwnCandidacy:
         pending = {index: token for index, token in submission.released.items() if tokens.get(index) == token}
         has_releases = len(pending) < len(submission.released) and submission.has_filled_update
         submission.released = pending
+        submission.failed.intersection_update(pending)
+        owned = {index for index, grant in enumerate(state.content) if grant} if self.pauses.paused else set()
+        has_resumed = self.pauses.end_slow_pauses(lambda it, _: it not in pending and (it in grants or it not in owned))
         granted, requested = {}, []
         for index, grant in grants.items():
             if index in submission.held:
@@ -269,14 +281,14 @@ class OwnCandidacy:
         if granted:
             self.on_accepted()
             if self.granted_at is None:
-                self.granted_at = time.monotonic()
+                self.granted_at, self.first_token = time.monotonic(), min(it.token for it in granted.values())
             submission.held.update(granted)
             self._offer(granted.values())
             _log.info("%s owns %d more shards of %s", own.address, len(granted), self.topic.name)
         has_releases |= self._request_release(submission, requested)
         if has_releases:
             return "record_changed"
-        return "held_back" if any(index in self._held_back for index in granted) else "consistent"
+        return "declines_due" if has_resumed or any(index in self._held_back for index in granted) else "consistent"
 
     def _offer(self, shards: Iterable[HeldShard]) -> None:
         now = time.monotonic()

@@ -34,9 +34,9 @@ class MemberLink:
             with contextlib.suppress(RuntimeError):
                 self._loop.call_soon_threadsafe(run)
 
-    def release(self, shard: HeldShard) -> None:
+    def release(self, shard: HeldShard, has_failed: bool = False) -> None:
         shard.end("released")
-        self.post(lambda: self.extension.candidacies.release(shard))
+        self.post(lambda: self.extension.candidacies.release(shard, has_failed))
 
     def withdraw(self, candidacy: OwnCandidacy, error: object) -> None:
         """Withdraws at the end of a `with` block. `error` is the exception that leaves the block, or None."""
@@ -89,3 +89,12 @@ class ShardHandle:
         """
         self._link.lifetime.check()
         self._link.release(self._held)
+
+    def fail(self) -> None:
+        """Like `release`, and reports that the work has failed. An exception that leaves the `with` block does so too.
+
+        After five failures in a row, each within 5 minutes of the one before, another candidate gets the shard for a
+        growing pause.
+        """
+        self._link.lifetime.check()
+        self._link.release(self._held, has_failed=True)

@@ -38,6 +38,14 @@ def has_vacancy(table: Table) -> bool:
     return all(grant is None or grant.is_release_requested for grant in table) and not (table and all(table))
 
 
+def has_steady_owner(table: Table, failed_token: int) -> bool:
+    """Returns whether a candidate has kept a shard since before the failed one got its first, with `failed_token`.
+
+    None has if all workers fail, and the first one to recover should then not be left with all shards.
+    """
+    return any(it is not None and not it.is_release_requested and it.token < failed_token for it in table)
+
+
 def group_topic(name: str) -> Topic[Table]:
     return Topic(KIND, name, _apply, _can_precede)
 

@@ -249,7 +249,8 @@ kinds! {
         nodes: Nodes::Peers,
         detail: Detail::Private,
         meaning: "The application keeps releasing the named shard without a request, so the peer pauses it.",
-        remedy: "Check the application's errors. After a repair, wait up to a minute, or restart it.",
+        remedy: "Check the application's errors. After a repair, restart it, or wait up to a minute. After slow \
+                 failures, wait up to 10 minutes.",
     }
 
     LEADER_FAILING {

@@ -142,7 +142,12 @@ impl Peer {
             Input::Candidacy(id, request) => match request {
                 CandidacyRequest::Join { group, shards } => self.join_shard_group(id, group, shards),
                 CandidacyRequest::Taken(shards) => self.shard_groups.handle_taken(self.cx.now, id, &shards),
-                CandidacyRequest::Release(shards) => self.shard_groups.release(&mut self.cx, id, &shards),
+                CandidacyRequest::Release(shards) => {
+                    self.shard_groups.release(&mut self.cx, id, &shards, false)
+                }
+                CandidacyRequest::ReleaseFailed(shards) => {
+                    self.shard_groups.release(&mut self.cx, id, &shards, true);
+                }
                 CandidacyRequest::LeaseExpired { shard, token } => {
                     self.shard_groups.handle_lease_expired(&mut self.cx, id, shard, token);
                 }

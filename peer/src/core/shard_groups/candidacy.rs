@@ -32,7 +32,6 @@ pub(super) struct OwnCandidacy {
     pauses: Pauses<u32>,
     /// The work from its acceptance on, until its end is counted. The first grant starts the work again.
     attempt: Option<Attempt>,
-    has_had_shard: bool,
     /// When the next failing shard may be logged.
     next_log_at: Instant,
     /// The last refusal, until the seeds accept the candidacy again.
@@ -75,6 +74,8 @@ struct Submission {
     requests_by_age: BTreeSet<(Instant, u32)>,
     /// The released shards that the topic still assigns to this number, each with its token.
     released: BTreeMap<u32, u64>,
+    /// Those of them that the application has released without a request, and with the report of a failure.
+    failed: BTreeSet<u32>,
     /// Whether releases of this candidacy took the last room in the last update, so that others may wait.
     has_filled_update: bool,
 }
@@ -84,8 +85,9 @@ pub(super) enum TableOutcome {
     Consistent,
     /// The candidacy has releases to send.
     RecordChanged,
-    /// The seeds have granted a paused shard. They accept that the candidacy declines it only while it is the owner.
-    HeldBack,
+    /// The candidacy must send the shards that it declines. Either a pause has ended early, or the seeds have
+    /// granted a paused shard. They accept that the candidacy declines a shard only while it is the owner.
+    DeclinesDue,
     /// The seeds have ended the candidacy, because they no longer assign it a shard that it holds.
     Dispossessed,
 }
@@ -101,7 +103,6 @@ impl OwnCandidacy {
             submitted: None,
             pauses: Pauses::default(),
             attempt: None,
-            has_had_shard: false,
             next_log_at: Instant::START,
             refusal: None,
         }
@@ -145,6 +146,11 @@ impl OwnCandidacy {
 
     pub(super) fn is_declining(&self) -> bool {
         self.pauses.paused().len() > 0
+    }
+
+    /// Returns whether the record releases a shard whose work has failed.
+    pub(super) fn releases_failed_work(&self) -> bool {
+        self.submitted.as_ref().is_some_and(|it| !it.failed.is_empty())
     }
 
     /// Returns the seeds' reason while the candidacy retries after a refusal.
@@ -212,7 +218,7 @@ impl OwnCandidacy {
     }
 
     /// Gives up a shard, and returns whether it was held under that token.
-    pub(super) fn release(&mut self, cx: &mut Context, shard: u32, token: u64) -> bool {
+    pub(super) fn release(&mut self, cx: &mut Context, shard: u32, token: u64, has_failed: bool) -> bool {
         let is_held = self.holds(shard, token);
         let Some(submission) = self.submitted.as_mut().filter(|_| is_held) else { return false };
         let Some(Held { attempt, .. }) = submission.held.remove(&shard) else { return false };
@@ -220,7 +226,15 @@ impl OwnCandidacy {
         if let Some(requested_at) = submission.requested.remove(&shard) {
             submission.requests_by_age.remove(&(requested_at, shard));
             self.pauses.handle_uncounted_end(&shard, attempt, cx.now);
-        } else if let Some(pause) = self.pauses.count_end(shard, attempt, cx.now)
+            return true;
+        }
+        let pause = if has_failed {
+            submission.failed.insert(shard);
+            self.pauses.count_failure(shard, attempt, cx.now)
+        } else {
+            self.pauses.count_release(shard, attempt, cx.now)
+        };
+        if let Some(pause) = pause
             && cx.now >= self.next_log_at
         {
             self.next_log_at = cx.now + FAILING_LOG_INTERVAL;
@@ -347,7 +361,12 @@ impl OwnCandidacy {
         let completed =
             submission.released.extract_if(.., |shard, token| !is_assigned(*shard, *token)).count();
         let mut has_releases = completed > 0 && submission.has_filled_update;
-        let (mut granted, mut requested, mut holds_back) = (Vec::new(), Vec::new(), false);
+        submission.failed.retain(|shard| submission.released.contains_key(shard));
+        let mut are_declines_due = self.pauses.end_slow_pauses(|shard, _| {
+            !submission.released.contains_key(shard)
+                && table.owner(*shard).is_none_or(|it| it.candidate == own)
+        });
+        let (mut granted, mut requested) = (Vec::new(), Vec::new());
         for (shard, owner) in table.owners().filter(|(_, owner)| owner.candidate == own) {
             if submission.held.contains_key(&shard) {
                 requested.extend(owner.is_release_requested.then_some(shard));
@@ -357,17 +376,17 @@ impl OwnCandidacy {
                     submission.released.insert(shard, owner.token);
                     has_releases = true;
                 } else if self.pauses.is_paused(&shard) {
-                    holds_back |= submission.held_back.insert(shard, owner.token) != Some(owner.token);
+                    are_declines_due |= submission.held_back.insert(shard, owner.token) != Some(owner.token);
                 } else {
                     submission.held.insert(shard, Held { token: owner.token, attempt: Attempt::at(cx.now) });
                     granted.push((shard, owner.token));
                 }
             }
         }
-        if !granted.is_empty() {
+        if let Some(token) = granted.iter().map(|(_, token)| *token).min() {
             self.announce_join(cx);
-            if !std::mem::replace(&mut self.has_had_shard, true) {
-                self.attempt.iter_mut().for_each(|attempt| attempt.started_at = cx.now);
+            if let Some(attempt) = self.attempt.as_mut().filter(|it| it.first_token.is_none()) {
+                (attempt.started_at, attempt.first_token) = (cx.now, Some(token));
             }
             let line = self.line("SHARDS_GRANTED", granted.len()).with("held", self.held());
             let event = CandidacyEvent::Granted { member: me, needs_lease: has_lease, shards: granted };
@@ -377,8 +396,8 @@ impl OwnCandidacy {
         self.request_release(cx, requested);
         if has_releases {
             TableOutcome::RecordChanged
-        } else if holds_back {
-            TableOutcome::HeldBack
+        } else if are_declines_due {
+            TableOutcome::DeclinesDue
         } else {
             TableOutcome::Consistent
         }

@@ -31,7 +31,7 @@ use crate::core::context::Context;
 use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, LossReason};
 use crate::core::failed_numbers::FailedNumbers;
 use crate::core::lost_work::LostWork;
-use crate::core::pauses::Pauses;
+use crate::core::pauses::{Attempt, Pauses};
 use crate::core::record_sender::{Contents, Form, RecordSender};
 use crate::core::topics::Topics;
 use candidacy::{OwnCandidacy, TableOutcome};
@@ -128,10 +128,13 @@ impl ShardGroups {
         }
     }
 
-    /// Adds those causes to the `claims` of an update.
+    /// Adds those causes to the `claims` of an update, and names the groups in which it releases failed work.
     pub(crate) fn add_claims(&mut self, claims: &mut Claims) {
         self.claims.retain(|id, _| self.candidacies.contains_key(id) || self.ending.contains_key(id));
         self.claims.values().for_each(|(group, text)| claims.set(group, text));
+        for candidacy in self.candidacies.values().filter(|it| it.releases_failed_work()) {
+            claims.set(&candidacy.topic().name, Claims::WORK_FAILED);
+        }
     }
 
     /// Ends a candidacy whose work has failed, once the application has released its shards.
@@ -148,10 +151,16 @@ impl ShardGroups {
     }
 
     /// Gives up shards on which the application has stopped working. Each is named with its token.
-    pub(crate) fn release(&mut self, cx: &mut Context, id: CandidacyId, shards: &[(u32, u64)]) {
+    pub(crate) fn release(
+        &mut self,
+        cx: &mut Context,
+        id: CandidacyId,
+        shards: &[(u32, u64)],
+        has_failed: bool,
+    ) {
         for &(shard, token) in shards {
             self.lost.handle_stopped(&(id, shard, token));
-            if self.candidacies.get_mut(&id).is_some_and(|candidacy| candidacy.release(cx, shard, token)) {
+            if self.candidacies.get_mut(&id).is_some_and(|it| it.release(cx, shard, token, has_failed)) {
                 self.sender.mark_changed();
             }
         }
@@ -323,13 +332,18 @@ impl ShardGroups {
             match topics.state(candidacy.topic()).map(|state| candidacy.follow(cx, me, state, has_lease)) {
                 Some(TableOutcome::Dispossessed) => is_dispossessed = true,
                 Some(TableOutcome::RecordChanged) => is_changed = true,
-                Some(TableOutcome::HeldBack) => is_changed |= self.reports_failures,
+                Some(TableOutcome::DeclinesDue) => is_changed |= self.reports_failures,
                 Some(TableOutcome::Consistent) | None => {}
             }
             // Without a push from a connected seed, the peer cannot know whether it needs a lease.
             let may_submit = !hands_over && !lacks_lease && topics.needs_lease(candidacy.topic()).is_some();
+            let table = topics.state(candidacy.topic()).and_then(|state| state.shard_table());
+            if let Some(table) = table {
+                let group = &candidacy.topic().name;
+                self.pauses
+                    .end_slow_pauses(|paused, attempt| paused == group && !has_steady_owner(table, attempt));
+            }
             let is_delayed = || {
-                let table = topics.state(candidacy.topic()).and_then(|state| state.shard_table());
                 !candidacy.has_joined()
                     && self.pauses.delays(&candidacy.topic().name, cx.now, || table.is_some_and(has_vacancy))
             };
@@ -432,6 +446,12 @@ fn has_vacancy(table: &ShardTable) -> bool {
         && table.owners().count() < table.count().max(1) as usize
 }
 
+/// Returns whether a candidate has kept a shard since before the `failed` attempt. None has if all workers
+/// fail, and the first one to recover should then not be left with all shards.
+fn has_steady_owner(table: &ShardTable, failed: Attempt) -> bool {
+    table.owners().any(|(_, owner)| !owner.is_release_requested && Some(owner.token) < failed.first_token)
+}
+
 /// Counts the end of `candidacy` toward a pause of its group, if the application has just ended it.
 fn count_end(cx: &mut Context, pauses: &mut Pauses<String>, candidacy: &mut OwnCandidacy) {
     let Some((attempt, has_failed)) = candidacy.take_ended_attempt() else { return };
@@ -439,7 +459,8 @@ fn count_end(cx: &mut Context, pauses: &mut Pauses<String>, candidacy: &mut OwnC
     pauses.remove_expired(cx.now);
     if !has_failed {
         pauses.handle_uncounted_end(group, attempt, cx.now);
-    } else if let Some(pause) = pauses.count_end(group.clone(), attempt, cx.now) {
+        pauses.restart_slow_count(group);
+    } else if let Some(pause) = pauses.count_failure(group.clone(), attempt, cx.now) {
         let line = EventLine::new("CANDIDACY_FAILING").with("group", group.as_str());
         cx.log(line.with("pause_ms", pause.as_millis() as u64));
     }

@@ -17,7 +17,7 @@ use coterie_common::base::limits::{CAMPAIGNS_PER_MEMBER_MAX, CANDIDACIES_PER_MEM
 use coterie_common::base::log_event::hex;
 use coterie_common::net::platform::Process;
 use coterie_integrations::{
-    CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Holding, Metric, NodeFuture,
+    CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Metric, NodeFuture, StoppedWork,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -151,8 +151,8 @@ impl CandidateApi for HttpCandidates {
         self.ask(id, |reply| Request::Renew(sender, reply))
     }
 
-    fn release(&self, id: &str, holdings: Vec<Holding>) -> NodeFuture<Result<(), CandidateError>> {
-        self.ask(id, |reply| Request::Release(holdings, reply))
+    fn release(&self, id: &str, stopped: Vec<StoppedWork>) -> NodeFuture<Result<(), CandidateError>> {
+        self.ask(id, |reply| Request::Release(stopped, reply))
     }
 
     fn withdraw(&self, id: &str) -> NodeFuture<Result<(), CandidateError>> {

@@ -7,7 +7,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use coterie_common::Rejection;
-use coterie_integrations::{CandidateTarget, Holding};
+use coterie_common::history::Claims;
+use coterie_integrations::{CandidateTarget, Holding, StoppedWork};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
@@ -160,16 +161,24 @@ impl Source {
         }
     }
 
-    /// Gives up `holding`, which the client holds.
-    pub(super) fn release(&mut self, holding: Holding) {
+    /// Gives up a leadership or a shard that the client holds.
+    pub(super) fn release(&mut self, StoppedWork { holding, failed }: StoppedWork) {
         match self {
             Source::Election(campaign) => {
+                if let Some(handle) = campaign.handle.take_if(|_| failed) {
+                    handle.explain(Claims::WORK_FAILED.to_owned());
+                    handle.fail();
+                }
                 campaign.end();
                 (campaign.held, campaign.is_drained) = (None, false);
             }
             Source::ShardGroup(candidacy) => {
+                let Some((shard, watcher)) = candidacy.held.remove(&holding) else { return };
+                if failed {
+                    shard.mark_failed();
+                }
                 // The watcher has the other reference to the shard.
-                candidacy.held.remove(&holding).inspect(|(_, watcher)| watcher.abort());
+                watcher.abort();
             }
         }
     }

@@ -12,7 +12,7 @@ use coterie_common::base::clock::time_including_suspend;
 use coterie_common::base::limits::GROUP_SHARDS_MAX;
 use coterie_common::net::platform::Process;
 use coterie_common::{EventLine, RejectReason, Rejection};
-use coterie_integrations::{CandidateError, CandidateEvent, CandidateTarget, Holding};
+use coterie_integrations::{CandidateError, CandidateEvent, CandidateTarget, Holding, StoppedWork};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -39,7 +39,7 @@ pub(super) type Reply<T> = oneshot::Sender<Result<T, CandidateError>>;
 pub(super) enum Request {
     /// A renewal, with the process that has connected if that is known.
     Renew(Option<Arc<Process>>, Reply<Duration>),
-    Release(Vec<Holding>, Reply<()>),
+    Release(Vec<StoppedWork>, Reply<()>),
     Withdraw(Reply<()>),
 }
 
@@ -226,8 +226,8 @@ impl Candidate {
                 self.check_declaration(sender.as_deref());
                 let _ = reply.send(Ok(self.renew().await?));
             }
-            Request::Release(holdings, reply) => {
-                let _ = reply.send(self.release(&holdings));
+            Request::Release(stopped, reply) => {
+                let _ = reply.send(self.release(&stopped));
                 // Many releases can keep a client from its heartbeats for a long time.
                 self.renewals.postpone_expiry(self.check_deadline()?);
             }
@@ -265,15 +265,15 @@ impl Candidate {
         Ok(if may_act { self.renewals.grant(now, lease_end) } else { Duration::ZERO })
     }
 
-    fn release(&mut self, holdings: &[Holding]) -> Result<(), CandidateError> {
-        if let Some(holding) = holdings.iter().find(|holding| !self.held.contains_key(*holding)) {
+    fn release(&mut self, stopped: &[StoppedWork]) -> Result<(), CandidateError> {
+        if let Some(holding) = stopped.iter().map(|it| it.holding).find(|it| !self.held.contains_key(it)) {
             return Err(CandidateError::Conflict(format!(
                 "this candidate does not hold {holding}; send the `token` and `shard` of its `leading` line, once"
             )));
         }
-        for holding in holdings {
-            if self.held.remove(holding).is_some() {
-                self.source.release(*holding);
+        for work in stopped {
+            if self.held.remove(&work.holding).is_some() {
+                self.source.release(*work);
             }
         }
         if self.held.is_empty() {
@@ -327,7 +327,7 @@ impl Candidate {
                 biased;
                 Some(request) = self.slot.requests.recv() => match request {
                     Request::Renew(sender, _) => self.check_declaration(sender.as_deref()),
-                    Request::Release(holdings, reply) => drop(reply.send(self.release(&holdings))),
+                    Request::Release(stopped, reply) => drop(reply.send(self.release(&stopped))),
                     Request::Withdraw(reply) => return drop(reply.send(Ok(()))),
                 },
                 () = exited(self.process.clone()) => return self.source.explain(CLIENT_EXITED),

@@ -257,7 +257,7 @@ impl CandidacyTable {
             return None;
         }
         self.merge_queued(id, &mut request);
-        if let CandidacyRequest::Release(shards) = &request
+        if let CandidacyRequest::Release(shards) | CandidacyRequest::ReleaseFailed(shards) = &request
             && let Some(Published { shards: held, .. }) = self.candidacies.get_mut(&id)
         {
             for (shard, token) in shards {
@@ -271,14 +271,18 @@ impl CandidacyTable {
 
     /// Adds the shards of the following requests of the same kind. A step for each of thousands would delay the pings.
     fn merge_queued(&mut self, id: CandidacyId, request: &mut CandidacyRequest) {
-        use CandidacyRequest::{Release, Taken};
+        use CandidacyRequest::{Release, ReleaseFailed, Taken};
 
-        while matches!(request, Release(_) | Taken(_))
+        while matches!(request, Release(_) | ReleaseFailed(_) | Taken(_))
             && self.next_request.is_none()
             && let Ok((other, next)) = self.requests.1.try_recv()
         {
             match (&mut *request, next) {
-                (Release(shards), Release(more)) | (Taken(shards), Taken(more)) if other == id => {
+                (Release(shards), Release(more))
+                | (ReleaseFailed(shards), ReleaseFailed(more))
+                | (Taken(shards), Taken(more))
+                    if other == id =>
+                {
                     shards.extend(more);
                 }
                 (_, next) => self.next_request = Some((other, next)),
@@ -304,6 +308,7 @@ impl CandidacyTable {
                         member,
                         lease,
                         has_lapsed,
+                        has_failed: AtomicBool::new(false),
                         state,
                         requests,
                     };
@@ -338,14 +343,15 @@ impl CandidacyTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use CandidacyRequest::{Release, Taken};
+    use CandidacyRequest::{Release, ReleaseFailed, Taken};
 
     #[test]
     fn consecutive_requests_of_one_kind_and_candidacy_become_one_input() {
         let (mut table, handle) = CandidacyTable::new(ActiveUntil::default());
         let shards: Vec<(u32, u64)> = (0..1_000).map(|shard| (shard, 7)).collect();
         let mut expected = Vec::new();
-        for (id, kind) in [1, 2, 2, 1].map(CandidacyId).into_iter().zip([Taken, Taken, Release, Release]) {
+        let kinds = [Taken, Taken, Release, Release, ReleaseFailed];
+        for (id, kind) in [1, 2, 2, 1, 1].map(CandidacyId).into_iter().zip(kinds) {
             for shard in &shards {
                 handle.requests.send((id, kind(vec![*shard]))).unwrap();
             }

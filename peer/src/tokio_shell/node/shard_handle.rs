@@ -22,7 +22,7 @@ pub enum ShardState {
 /// The queue of requests to the node. It has no bound, because `drop` cannot wait. Each handle sends at most three.
 pub(super) type Requests = mpsc::UnboundedSender<(CandidacyId, CandidacyRequest)>;
 
-/// One shard of this peer. Dropping it releases the shard.
+/// One shard of this peer. Dropping it releases the shard, and during a panic that is a failure.
 #[derive(Debug)]
 pub struct ShardHandle {
     pub(super) candidacy: CandidacyId,
@@ -33,6 +33,8 @@ pub struct ShardHandle {
     pub(super) lease: Option<ActiveUntil>,
     /// Whether a caller has found the lease expired. The shard stays lost, even if the lease is renewed.
     pub(super) has_lapsed: AtomicBool,
+    /// Whether the application has reported a failure of the work.
+    pub(super) has_failed: AtomicBool,
     pub(super) state: watch::Receiver<ShardState>,
     pub(super) requests: Requests,
 }
@@ -51,6 +53,11 @@ impl ShardHandle {
     /// Returns the ID under which this peer owns the shard.
     pub fn member(&self) -> MemberId {
         self.member
+    }
+
+    /// Makes the release of the shard report that its work has failed.
+    pub fn mark_failed(&self) {
+        self.has_failed.store(true, Ordering::Release);
     }
 
     /// Returns whether the ownership ends with the peer's lease.
@@ -100,7 +107,8 @@ impl ShardHandle {
 
 impl Drop for ShardHandle {
     fn drop(&mut self) {
-        let _ =
-            self.requests.send((self.candidacy, CandidacyRequest::Release(vec![(self.index, self.token)])));
+        let has_failed = *self.has_failed.get_mut() || std::thread::panicking();
+        let release = if has_failed { CandidacyRequest::ReleaseFailed } else { CandidacyRequest::Release };
+        let _ = self.requests.send((self.candidacy, release(vec![(self.index, self.token)])));
     }
 }
