@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::{Args, ValueEnum};
 use coterie_common::Feature;
 use coterie_common::health::problems::GroupState;
-use coterie_common::health::problems::{ElectionState, Workload};
+use coterie_common::health::problems::{ElectionState, ProblemList, Workload};
 use coterie_common::net::Failure;
 use coterie_common::net::problems::request_problems;
 use coterie_common::wire::message::{Capacity, ClusterId, SeedStatus};
@@ -56,10 +56,10 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
     let outages = session.outages().clone();
     let capacity = session.capacity().await.ok().flatten();
     let has_list = matches!(format, StatusFormat::Text) && session.supports(Feature::Problems);
-    let problems = if has_list {
-        request_problems(&mut session).await.ok().and_then(|list| list.headline())
+    let list = if has_list {
+        request_problems(&mut session).await.unwrap_or_default()
     } else {
-        None
+        ProblemList::default()
     };
     // A seed that serves no view still has a status.
     let snapshot = observe_with_groups(&mut session).await.ok();
@@ -73,6 +73,7 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
             &[outages],
             it.status.stale_for.is_none(),
         )
+        .with_verdicts(&list.verdicts().unwrap_or_default())
     });
     match format {
         StatusFormat::Text | StatusFormat::SeedList => {
@@ -86,7 +87,7 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
                 };
                 print(&format!("{}{mark}", line.text))?;
             }
-            if let Some(headline) = problems {
+            if let Some(headline) = list.headline() {
                 print(&format!("problems: {headline}; `coterie doctor` lists them"))?;
             }
             if let Some(capacity) = &capacity {

@@ -134,7 +134,8 @@ async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failu
         }
     }
     let Snapshot { roster, catalog, leaders, failures, status, .. } = snapshot;
-    let work = Workload::new(&catalog, &leaders, groups, &failures, &reports, status.stale_for.is_none());
+    let work = Workload::new(&catalog, &leaders, groups, &failures, &reports, status.stale_for.is_none())
+        .with_verdicts(&problems.verdicts().unwrap_or_default());
     let seeds = seeds.into_iter().map(|(_, name, answer)| (name, answer.map(|(status, _)| status))).collect();
     Ok(Overview { at: clock.now(), roster, work, problems, seeds })
 }
@@ -236,7 +237,16 @@ impl Overview {
     fn problem_table(&self, width: usize) -> Vec<String> {
         let all = &self.problems.problems;
         let states: Vec<_> = all.iter().map(|it| it.state(wall())).collect();
-        let rows = states.iter().zip(all).map(|(state, it)| (state.as_str(), it.summary.clone()));
+        let rows = states.iter().zip(all).map(|(state, it)| {
+            (
+                state.as_str(),
+                format!(
+                    "{}{}",
+                    it.summary,
+                    it.describe_cause().map(|cause| format!("; {cause}")).unwrap_or_default()
+                ),
+            )
+        });
         table(("problem", "(coterie doctor has the next steps)"), "doctor", &rows.collect::<Vec<_>>(), width)
     }
 }

@@ -384,6 +384,25 @@ tests:
           - labels: '{alertname="CoterieShardsUnowned"}'
             value: 1
 
+  - name: shards have an owner that keeps failing
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x8
+      - series: 'coterie_shard_group_shards_unowned{job="coterie", instance="s1", group="jobs"}'
+        values: 0x8
+      - series: 'coterie_shard_group_shards_unserved{job="coterie", instance="s1", group="jobs"}'
+        values: 0 4 0 0 4x4
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="CoterieShardsUnowned"}'
+            value: 1
+
   - name: a slow release is quiet, and a later one hangs
     interval: 1m
     input_series:

@@ -141,14 +141,18 @@ groups:
           summary: "The election {{ $labels.election }} of {{ $labels.job }} has no acting leader."
           runbook: docs/operate/alerts.md#coterieelectionblocked
 
+      # A seed before 0.5.0 exports only the shards without an owner.
       - alert: CoterieShardsUnowned
         expr: |
-          min by (job, group) (coterie_shard_group_shards_unowned and on (job, instance) coterie_ready == 1) > 0
+          min by (job, group) (
+            (coterie_shard_group_shards_unserved or coterie_shard_group_shards_unowned)
+            and on (job, instance) coterie_ready == 1
+          ) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} shards of the group {{ $labels.group }} of {{ $labels.job }} have no owner."
+          summary: "{{ $value }} shards of the group {{ $labels.group }} of {{ $labels.job }} have no working owner."
           runbook: docs/operate/alerts.md#coterieshardsunowned
 
       # After 30 s the owner also raises a health warning.
@@ -219,7 +223,7 @@ groups:
       - alert: CoterieProblem
         expr: |
           max by (job, kind) (
-            coterie_problems{kind=~"instances_lost|joins_failing|member_warning|members_lost|no_fault_tolerance|no_leases|settings_differ"}
+            coterie_problems{kind=~"backups_stopped|instances_lost|joins_failing|member_not_ready|member_restarting|member_warning|members_lost|no_fault_tolerance|no_leases|settings_differ"}
             and on (job, instance) coterie_ready == 1
           ) > 0
         for: 10m

@@ -154,7 +154,9 @@ impl Report {
             ];
             match Vec::from_iter(notes.into_iter().flatten()).join(" ").as_str() {
                 "" => format!("FAIL  {text}"),
-                notes => format!("FAIL  {text}\n      {notes}"),
+                notes => {
+                    format!("FAIL  {text}\n      {notes}{}", problem.map(cause_line).unwrap_or_default())
+                }
             }
         };
         self.0.iter().map(describe).collect()
@@ -164,11 +166,17 @@ impl Report {
     pub(super) fn describe_problems(&self, list: &ProblemList, now: Timestamp) -> Vec<String> {
         let describe = |problem: &Problem| {
             let mark = if problem.severity == Severity::Note { "note" } else { "WARN" };
-            format!("{mark}  {}\n      {}. {}", problem.detail, problem.state(now), problem.next_step)
+            let Problem { detail, next_step, .. } = problem;
+            format!("{mark}  {detail}\n      {}. {next_step}{}", problem.state(now), cause_line(problem))
         };
         let is_new = |problem: &&Problem| !self.0.iter().any(|it| it.covers(problem, list));
         list.problems.iter().filter(is_new).map(describe).collect()
     }
+}
+
+/// Returns a further line with the cause of `problem`, or nothing if it has none.
+fn cause_line(problem: &Problem) -> String {
+    problem.describe_cause().map(|cause| format!("\n      {cause}")).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -16,8 +16,13 @@ pub fn counted(count: usize, noun: &str) -> String {
 
 /// Joins the first `max` of `items`, and counts the rest.
 pub fn listed(items: &[impl ToString], max: usize) -> String {
-    let named = items.iter().take(max).map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    match items.len().saturating_sub(max) {
+    listed_of(items, items.len(), max)
+}
+
+/// Like [`listed`], for the `first` few of `count` items.
+pub fn listed_of(first: &[impl ToString], count: usize, max: usize) -> String {
+    let named = first.iter().take(max).map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    match count.saturating_sub(max.min(first.len())) {
         0 => named,
         more => format!("{named} and {more} more"),
     }

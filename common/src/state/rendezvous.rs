@@ -16,7 +16,7 @@ use crate::base::limits::SHARDS_MAX;
 use crate::{Epoch, Member, MemberId, Tags, View};
 
 /// The tag whose value identifies a member across restarts.
-const NAME_TAG: &str = "name";
+pub const NAME_TAG: &str = "name";
 
 /// A division of keys into numbered shards, and the tags that a member needs to own one.
 ///

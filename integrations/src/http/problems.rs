@@ -19,6 +19,19 @@ pub(crate) struct ProblemListJson {
     problems: Vec<ClusterProblemJson>,
     /// The number of problems beyond the limit of 32 for each kind.
     omitted: u64,
+    /// Whether each seed can be stopped now. Null if no seed answers, or if the answering one runs a release before 0.5.0.
+    seeds: Option<Vec<SeedStopJson>>,
+}
+
+/// Whether the quorum and all work would outlast the stop of one seed.
+#[derive(Debug, Serialize, ToSchema)]
+struct SeedStopJson {
+    /// The seed's address.
+    seed: String,
+    /// Whether it can be stopped.
+    can_stop: bool,
+    /// Why it cannot, with the work that would stop. The wording may change.
+    reason: Option<String>,
 }
 
 /// One problem of the cluster. The wording of its texts may change.
@@ -40,6 +53,8 @@ struct ClusterProblemJson {
     summary: String,
     /// The whole description.
     detail: String,
+    /// The likely cause, or `cause unknown`. Null if the description states the cause, and from a seed before 0.5.0.
+    cause: Option<String>,
     /// What an operator should do.
     next_step: String,
 }
@@ -47,7 +62,14 @@ struct ClusterProblemJson {
 impl From<ProblemList> for ProblemListJson {
     fn from(list: ProblemList) -> Self {
         let omitted = list.omitted_count();
+        let stop = |(seed, reason): (String, Option<String>)| SeedStopJson {
+            seed,
+            can_stop: reason.is_none(),
+            reason,
+        };
+        let seeds = list.verdicts().map(|it| it.stops.into_iter().map(stop).collect());
         let problems = list.problems.into_iter().map(|it| ClusterProblemJson {
+            cause: it.cause(),
             kind: it.kind,
             severity: it.severity.name(),
             since: it.since.map(|since| since.to_string()),
@@ -58,7 +80,7 @@ impl From<ProblemList> for ProblemListJson {
             detail: it.detail,
             next_step: it.next_step,
         });
-        ProblemListJson { seed: list.seed, problems: problems.collect(), omitted }
+        ProblemListJson { seed: list.seed, problems: problems.collect(), omitted, seeds }
     }
 }
 

@@ -1,12 +1,13 @@
 //! Remembers the services whose last instance has died, so that operators see their outage.
 //!
-//! The catalog has no service without an instance. This list is not replicated, so a seed that restarts forgets it.
+//! The catalog has no service without an instance. This list is not replicated, so a seed that restarts takes it from the
+//! others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::{Advertisement, Epoch, Instant, ServiceInstance};
+use coterie_common::{Advertisement, Epoch, ServiceInstance, Timestamp};
 
 use super::registry::Registry;
 
@@ -19,7 +20,7 @@ const SERVICES_MAX: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub(super) struct LostServices {
     /// The time of the last death of an instance, by service. Until the next poll, other instances may remain.
-    died_at: BTreeMap<String, Instant>,
+    died_at: BTreeMap<String, Timestamp>,
     /// The epoch of the view at the last search for other instances.
     searched: Option<Epoch>,
 }
@@ -28,7 +29,7 @@ impl LostServices {
     /// Records the death of a member with these services. What was draining was out of service on purpose.
     pub(super) fn record_death(
         &mut self,
-        now: Instant,
+        now: Timestamp,
         advertisement: &Advertisement,
         registered: &[Arc<ServiceInstance>],
     ) {
@@ -41,10 +42,23 @@ impl LostServices {
         }
     }
 
+    /// Adds a loss that another seed has reported.
+    pub(super) fn adopt(&mut self, service: &str, at: Timestamp) {
+        if !self.died_at.contains_key(service) {
+            self.died_at.insert(service.to_owned(), at);
+            self.searched = None;
+        }
+    }
+
+    /// Returns the time of each loss, in the order of the last poll.
+    pub(super) fn times(&self) -> Vec<Timestamp> {
+        self.died_at.values().copied().collect()
+    }
+
     /// Forgets the services that have an instance or have been lost for long, and returns the others.
     pub(super) fn poll(
         &mut self,
-        now: Instant,
+        now: Timestamp,
         registry: &Registry,
     ) -> impl Iterator<Item = &String> + use<'_> {
         self.died_at.retain(|_, at| now.since(*at) < KEPT_FOR);
@@ -73,11 +87,12 @@ mod tests {
     fn list_is_bounded_in_size_and_time() {
         let services = (0..300).map(|port| (format!("s{port}"), Service { port, is_healthy: true }));
         let advertisement = Advertisement { services: services.collect(), is_draining: false };
-        let (mut lost, registry) = (LostServices::default(), Registry::default());
-        lost.record_death(Instant::START, &Advertisement { is_draining: true, ..advertisement.clone() }, &[]);
-        assert_eq!(lost.poll(Instant::START, &registry).count(), 0);
-        lost.record_death(Instant::START, &advertisement, &[]);
-        assert_eq!(lost.poll(Instant::START + KEPT_FOR / 2, &registry).count(), SERVICES_MAX);
-        assert_eq!(lost.poll(Instant::START + KEPT_FOR, &registry).count(), 0);
+        let (mut lost, registry, start) =
+            (LostServices::default(), Registry::default(), Timestamp::default());
+        lost.record_death(start, &Advertisement { is_draining: true, ..advertisement.clone() }, &[]);
+        assert_eq!(lost.poll(start, &registry).count(), 0);
+        lost.record_death(start, &advertisement, &[]);
+        assert_eq!(lost.poll(start.after(KEPT_FOR / 2), &registry).count(), SERVICES_MAX);
+        assert_eq!(lost.poll(start.after(KEPT_FOR), &registry).count(), 0);
     }
 }

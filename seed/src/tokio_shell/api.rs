@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coterie_common::access::denials::Denial;
+use coterie_common::health::problems::ProblemList;
 use coterie_common::health::warnings::Warning;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
@@ -15,8 +16,8 @@ use coterie_integrations::{KnownMembers, KnownTopic, Metric, NodeFuture, SeedTop
 use tokio::sync::watch;
 
 use super::metrics::{
-    capacity_gauges, election_leader_gauge, leader_active_gauge, metrics, problem_gauge, service_gauges,
-    shard_group_gauges, unreachable_gauge,
+    backup_gauge, capacity_gauges, election_leader_gauge, leader_active_gauge, metrics, problem_gauge,
+    service_gauges, shard_group_gauges, unreachable_gauge,
 };
 use super::node::Handle;
 use super::token_use::{request_tokens, token_gauges};
@@ -71,20 +72,23 @@ impl coterie_integrations::NodeApi for SeedApi {
             let mut session = Observer::open(&auth, &local).await?;
             let status = session.status().await?;
             let mut metrics = metrics(&status, session.cluster_version());
+            let problems = handle.problems().await;
+            let verdicts = problems.as_ref().and_then(ProblemList::verdicts).unwrap_or_default();
             metrics.push(leader_active_gauge(
                 &leaders,
                 &session.outages().leaders_without_grant,
                 session.failures(),
+                &verdicts,
             ));
             metrics.push(unreachable_gauge(session.failures()));
             metrics
                 .extend(catalog.iter().flat_map(|it| service_gauges(it, &session.outages().lost_services)));
-            metrics.extend(handle.problems().await.as_ref().map(problem_gauge));
+            metrics.extend(problems.iter().flat_map(|it| [problem_gauge(it), backup_gauge(&verdicts)]));
             if let Ok(Some(capacity)) = session.capacity().await {
                 metrics.extend(capacity_gauges(&capacity));
             }
             if let Ok(groups) = session.shard_groups().await {
-                metrics.extend(shard_group_gauges(&groups, session.failures()));
+                metrics.extend(shard_group_gauges(&groups, session.failures(), &verdicts));
             }
             if auth.is_secure()
                 && session.supports(Feature::RestrictedTokens)

@@ -1,7 +1,7 @@
 //! The metrics that a seed exports.
 
 use coterie_common::health::metric::{Metric, Metrics};
-use coterie_common::health::problems::{ProblemList, kinds};
+use coterie_common::health::problems::{GroupState, ProblemList, Verdicts, kinds};
 use coterie_common::state::shard_group::GroupSummary;
 use coterie_common::wire::message::{Capacity, Failures, ResourceUse, SeedStatus};
 use coterie_common::{Availability, Build, Catalog, Histogram, Leaders, Timestamp, Version};
@@ -72,7 +72,16 @@ pub(super) fn service_gauges(catalog: &Catalog, lost: &[String]) -> [Metric; 4] 
 }
 
 /// Returns the gauges of the shard groups. Each has at most `SHARD_GROUPS_MAX` series.
-pub(super) fn shard_group_gauges(groups: &[GroupSummary], failures: &Failures) -> [Metric; 6] {
+pub(super) fn shard_group_gauges(
+    groups: &[GroupSummary],
+    failures: &Failures,
+    verdicts: &Verdicts,
+) -> [Metric; 7] {
+    let unserved = groups.iter().map(|it| {
+        let idle = verdicts.idle_shards.get(&it.name).cloned().unwrap_or_default();
+        let state = GroupState { idle, ..GroupState::new(it.clone(), failures) };
+        (vec![("group", it.name.clone())], state.unserved().into())
+    });
     let failing = groups.iter().map(|it| {
         let candidates = failures.of_group(&it.name).map_or(0, |own| own.candidates.len());
         (vec![("group", it.name.clone())], candidates as u64)
@@ -87,6 +96,12 @@ pub(super) fn shard_group_gauges(groups: &[GroupSummary], failures: &Failures) -
         family("shard_group_shards_unowned", "Number of shards of the `group` that have no owner", |it| {
             it.unowned.into()
         }),
+        Metric::gauge_family(
+            "shard_group_shards_unserved",
+            "Number of shards of the `group` that have no owner, whose owner is unreachable or has no lease, or whose work \
+             keeps failing",
+            unserved,
+        ),
         family(
             "shard_group_shards_releasing",
             "Number of shards of the `group` whose release the seeds have requested",
@@ -114,11 +129,13 @@ pub(super) fn leader_active_gauge(
     leaders: &Leaders,
     without_grant: &[String],
     failures: &Failures,
+    verdicts: &Verdicts,
 ) -> Metric {
-    let help = "0 if the election in the label `election` has stopped, or its leader is unreachable, or its leader needs \
+    let help = "0 if the election in the label `election` has stopped, or its leader is unreachable, keeps failing, or needs \
                 a lease and holds no grant from this seed; otherwise 1";
     let led = leaders.elections.iter().map(|(name, leader)| {
-        (name, !without_grant.contains(name) && !failures.unreachable.contains(&leader.member))
+        let can_lead = !without_grant.contains(name) && !failures.unreachable.contains(&leader.member);
+        (name, can_lead && !verdicts.failing_elections.contains(name))
     });
     // The leaders and the failures are read at different times, so both may name an election.
     let stopped = failures.stopped_elections.iter().filter(|name| !leaders.elections.contains_key(*name));
@@ -188,19 +205,25 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
     let status = core.status();
     let node = Metric::node_gauges(status.epoch, status.members, core.passes_health_check());
     let (leaders, outages, failures) = (core.registry().leaders(), core.outages(), core.failures());
+    let problems = core.problems();
+    let verdicts = problems.verdicts().unwrap_or_default();
     let others = [
         Metric::build_info(Build::own(max_version)),
-        problem_gauge(&core.problems()),
+        problem_gauge(&problems),
+        backup_gauge(&verdicts),
         election_leader_gauge(&leaders),
-        leader_active_gauge(&leaders, &outages.leaders_without_grant, &failures),
+        leader_active_gauge(&leaders, &outages.leaders_without_grant, &failures, &verdicts),
         unreachable_gauge(&failures),
     ];
     let mut catalog = Catalog::default();
     catalog.merge(&core.registry().whole_catalog().unwrap_or_default(), |_| true);
     let services =
         core.serves_view().then(|| service_gauges(&catalog, &outages.lost_services)).into_iter().flatten();
-    let groups =
-        core.serves_view().then(|| shard_group_gauges(&core.shard_groups(), &failures)).into_iter().flatten();
+    let groups = core
+        .serves_view()
+        .then(|| shard_group_gauges(&core.shard_groups(), &failures, &verdicts))
+        .into_iter()
+        .flatten();
     let tokens = token_gauges(&core.tokens(), &core.registry().seed_keys(), status.metrics.clock);
     metrics(&status, core.registry().version())
         .into_iter()
@@ -211,6 +234,13 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
         .chain(tokens)
         .chain(node)
         .collect()
+}
+
+/// Returns the time of the last backup.
+pub(super) fn backup_gauge(verdicts: &Verdicts) -> Metric {
+    let help = "Unix time at which a seed has last sent a backup, or 0 if the history has none";
+    let seconds = verdicts.last_backup.unwrap_or_default().since(Timestamp::default()).as_secs();
+    Metric::gauge("last_backup_timestamp_seconds", help, seconds)
 }
 
 /// Returns the number of problems of each kind.
@@ -243,8 +273,9 @@ pub fn metric_catalog() -> Vec<Metric> {
     let others = [
         cluster_version_gauge(Version(0)),
         problem_gauge(&ProblemList::default()),
+        backup_gauge(&Verdicts::default()),
         election_leader_gauge(&leaders),
-        leader_active_gauge(&leaders, &[], &failures),
+        leader_active_gauge(&leaders, &[], &failures, &Verdicts::default()),
         unreachable_gauge(&failures),
     ];
     counters
@@ -253,7 +284,7 @@ pub fn metric_catalog() -> Vec<Metric> {
         .chain(others)
         .chain(capacity_gauges(&Capacity::default()))
         .chain(service_gauges(&Catalog::default(), &[]))
-        .chain(shard_group_gauges(&[], &failures))
+        .chain(shard_group_gauges(&[], &failures, &Verdicts::default()))
         .chain(token_gauges(&[], &[], Timestamp::default()))
         .collect()
 }
@@ -275,7 +306,8 @@ mod tests {
         let leaders = Leaders { epoch: Epoch(2), elections: [led("a", 1), led("b", 2)].into() };
         let stopped_elections = ["a", "c"].map(str::to_owned).into();
         let failures = Failures { unreachable: vec![member(2)], stopped_elections, shard_groups: Vec::new() };
-        let text = Metrics::from_iter([leader_active_gauge(&leaders, &[], &failures)]).to_string();
+        let text = Metrics::from_iter([leader_active_gauge(&leaders, &[], &failures, &Verdicts::default())])
+            .to_string();
         let series = text.lines().filter_map(|line| line.strip_prefix("coterie_election_leader_active"));
         assert_eq!(
             Vec::from_iter(series),

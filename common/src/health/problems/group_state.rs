@@ -1,9 +1,9 @@
 //! The state of one shard group, as `coterie status`, `top` and `doctor` describe it.
 
 use crate::Address;
-use crate::health::wording::{UNCONFIRMED, counted, listed};
+use crate::health::wording::{UNCONFIRMED, counted, listed, listed_of};
 use crate::state::shard_group::GroupSummary;
-use crate::wire::message::Failures;
+use crate::wire::message::{Failures, IdleShards};
 
 /// The maximum number of candidates that a description names for one problem.
 const NAMED_CANDIDATES_MAX: usize = 3;
@@ -22,6 +22,8 @@ pub struct GroupState {
     pub failing_shards: Vec<u32>,
     /// The unreachable candidates that own shards, each with the number of those shards.
     pub unreachable_owners: Vec<(Address, u32)>,
+    /// The shards that a reachable owner does not serve. Only a seed's list of problems has them.
+    pub idle: IdleShards,
 }
 
 impl GroupState {
@@ -35,8 +37,16 @@ impl GroupState {
             failing_candidates: failing.map(|(id, shards)| (id.member.address, *shards)).collect(),
             failing_shards: own.map(|it| it.unowned.clone()).unwrap_or_default(),
             unreachable_owners: unreachable.map(|it| (it.id.member.address, it.owned)).collect(),
+            idle: IdleShards::default(),
             summary,
         }
+    }
+
+    /// Returns the number of shards on which nobody works.
+    pub fn unserved(&self) -> u32 {
+        let unreachable = self.unreachable_owners.iter().map(|(_, shards)| *shards);
+        let all = unreachable.chain([self.idle.without_lease, self.idle.failing]);
+        all.fold(self.summary.unowned, u32::saturating_add).min(self.summary.shards)
     }
 
     /// Returns the first cause of an outage, as the object of "has".
@@ -45,6 +55,10 @@ impl GroupState {
             Some("shards without an owner")
         } else if !self.unreachable_owners.is_empty() {
             Some("an unreachable owner")
+        } else if self.idle.without_lease > 0 {
+            Some("an owner without a lease")
+        } else if self.idle.failing > 0 {
+            Some("shards whose work keeps failing")
         } else {
             self.summary.hanging().map(|_| "a hanging release")
         }
@@ -82,7 +96,7 @@ impl GroupState {
         }
     }
 
-    /// Describes the shards without an owner and the oldest hanging release. Returns `None` if the group has neither.
+    /// Describes the shards on which nobody works, and the oldest hanging release. Returns `None` if the group has neither.
     fn describe_outage(&self) -> Option<String> {
         let group = &self.summary;
         let unowned = (group.unowned > 0).then(|| {
@@ -91,7 +105,20 @@ impl GroupState {
         let hanging = group.hanging().map(|it| {
             format!("a release by {} has hung for {} s", it.id.member.address, it.releasing_for.as_secs())
         });
-        unowned.into_iter().chain(hanging).reduce(|first, second| format!("{first}, and {second}"))
+        let IdleShards { without_lease, owners, failing, first_failing, .. } = &self.idle;
+        let without_lease = (*without_lease > 0).then(|| {
+            let owners = listed_of(&owners.first, owners.count as usize, NAMED_CANDIDATES_MAX);
+            format!("no lease for {} of {owners}", counted(*without_lease as usize, "shard"))
+        });
+        let failing = (*failing > 0).then(|| {
+            let plural = if *failing == 1 { "" } else { "s" };
+            let shards = listed_of(first_failing, *failing as usize, NAMED_SHARDS_MAX);
+            format!("the work on shard{plural} {shards} keeps failing")
+        });
+        [unowned, without_lease, failing, hanging]
+            .into_iter()
+            .flatten()
+            .reduce(|first, second| format!("{first}, and {second}"))
     }
 }
 
@@ -170,6 +197,20 @@ mod tests {
             state.describe(true),
             "no owner for 10 of 12 shards; failing shards 0, 1, 2, 3, 4, 5, 6, 7 and 2 more; failing candidates \
              10.0.0.1:1 (10 shards), 10.0.0.1:2 (10 shards), 10.0.0.1:3 (10 shards) and 1 more"
+        );
+    }
+
+    #[test]
+    fn idle_shards_are_an_outage() {
+        let mut state = group(&[4, 8], &Failures::default());
+        (state.idle.failing, state.idle.first_failing) = (3, vec![5, 6]);
+        assert_eq!((state.outage(), state.unserved()), (Some("shards whose work keeps failing"), 3));
+        state.idle.without_lease = 4;
+        state.idle.owners.add(candidate(1).member.address);
+        assert_eq!((state.outage(), state.unserved()), (Some("an owner without a lease"), 7));
+        assert_eq!(
+            state.describe(true),
+            "no lease for 4 shards of 10.0.0.1:1, and the work on shards 5, 6 and 1 more keeps failing"
         );
     }
 

@@ -66,7 +66,7 @@ kinds! {
                     what has changed.",
     }
 
-    /// An election has stopped, or its leader is unreachable or has no lease.
+    /// An election has stopped, or its leader is unreachable, has no lease or keeps failing.
     ELECTION_BLOCKED {
         name: "election_blocked",
         severity: Outage,
@@ -75,7 +75,7 @@ kinds! {
                     connections to the seeds, or start a candidate.",
     }
 
-    /// A shard has no owner, an owner is unreachable, or a release hangs.
+    /// A shard has no owner or keeps failing, an owner is unreachable or has no lease, or a release hangs.
     SHARDS_BLOCKED {
         name: "shards_blocked",
         severity: Outage,
@@ -126,6 +126,31 @@ kinds! {
                     name, the scope and the expiry of a join token.",
     }
 
+    /// A member has died three times, each within 10 minutes of the last.
+    MEMBER_RESTARTING {
+        name: "member_restarting",
+        severity: Warning,
+        subject: "member",
+        next_step: "Read its stderr and the log of its supervisor. `coterie explain --cluster --since 1h` shows each \
+                    death.",
+    }
+
+    /// The seeds reach a member, but it has no lease or has not completed its join.
+    MEMBER_NOT_READY {
+        name: "member_not_ready",
+        severity: Warning,
+        subject: "member",
+        next_step: "Read its stderr, and run `coterie doctor` on its host.",
+    }
+
+    /// A regular series of backups has stopped.
+    BACKUPS_STOPPED {
+        name: "backups_stopped",
+        severity: Warning,
+        subject: "cluster",
+        next_step: "Check the job that runs `coterie backup save`, and the expiry of its token.",
+    }
+
     /// For 10 s, a service has lacked more than half of the instances that were recently available.
     INSTANCES_LOST {
         name: "instances_lost",
@@ -167,12 +192,13 @@ kinds! {
         next_step: "docs/reference/health.md has the remedy.",
     }
 
-    /// The loss of one more seed would end the quorum or all leases.
+    /// The loss of one more seed would end the quorum, all leases, or the lease of a leader or a shard owner.
     NO_FAULT_TOLERANCE {
         name: "no_fault_tolerance",
         severity: Warning,
         subject: "cluster",
-        next_step: "Stop no further seed. Repair the other seeds, or add some with `coterie seed-add`.",
+        next_step: "Stop no seed unless `coterie seed-can-stop` allows it. Repair the other seeds and their links, or \
+                    add some with `coterie seed-add`.",
     }
 
     /// The seeds have had no quorum within the last hour.
@@ -189,6 +215,15 @@ kinds! {
         severity: Note,
         subject: "member",
         next_step: "If they should be running, read their stderr. The warning may be why they cannot start.",
+    }
+
+    /// One worker has released a shard three times in a row without a request, each time within 65 s.
+    SHARD_RELEASED {
+        name: "shard_released",
+        severity: Note,
+        subject: "shard_group",
+        next_step: "That is normal for a worker that releases after each batch. If its work fails, let it report the \
+                    failure, so that the shard moves.",
     }
 
     /// An operator has drained members.

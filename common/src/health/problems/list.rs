@@ -13,6 +13,9 @@ const PER_KIND_MAX: usize = 32;
 /// The maximum length of a problem's key, summary and detail, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
 
+/// The cause of a symptom for which the nodes have no evidence.
+const CAUSE_UNKNOWN: &str = "cause unknown";
+
 impl Problem {
     /// Creates a problem that affects what `key` names, or the whole cluster if that is empty.
     pub fn new(kind: &Kind, key: &str, summary: impl AsRef<str>) -> Self {
@@ -36,6 +39,16 @@ impl Problem {
     #[must_use]
     pub fn with_detail(self, detail: &str) -> Self {
         Problem { detail: short_line(detail, TEXT_BYTES_MAX), ..self }
+    }
+
+    /// Adds the likely cause, or states that the nodes have no evidence.
+    pub fn explain(&mut self, cause: Option<&str>) {
+        self.set_cause(&short_line(cause.unwrap_or(CAUSE_UNKNOWN), TEXT_BYTES_MAX));
+    }
+
+    /// Returns the cause with its label, if the problem has one.
+    pub fn describe_cause(&self) -> Option<String> {
+        self.cause().map(|it| if it == CAUSE_UNKNOWN { it } else { format!("likely cause: {it}") })
     }
 
     /// Replaces what the problem affects.

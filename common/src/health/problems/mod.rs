@@ -7,6 +7,6 @@ pub mod kinds;
 mod list;
 mod workload;
 
-pub use crate::wire::message::{Problem, ProblemList, Severity};
+pub use crate::wire::message::{Problem, ProblemList, Severity, Verdicts};
 pub use group_state::GroupState;
 pub use workload::{ElectionState, Line, Workload};

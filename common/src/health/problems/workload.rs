@@ -9,7 +9,7 @@ use super::kinds::{
 use crate::health::wording::{UNCONFIRMED, describe_unreachable, name_unreachable};
 use crate::state::shard_group::GroupSummary;
 use crate::wire::message::{Failures, Outages};
-use crate::wire::message::{Problem, Severity};
+use crate::wire::message::{Problem, Severity, Verdicts};
 use crate::{Address, Availability, Catalog, Leaders};
 
 /// The maximum number of services, of elections and of shard groups in the text of `status` and `doctor`.
@@ -41,6 +41,8 @@ pub struct ElectionState {
     pub leader: Address,
     /// False if the leader is unreachable, or needs a lease and has none.
     pub is_active: bool,
+    /// Whether the leaders keep failing. Only a seed's list of problems shows that.
+    pub is_failing: bool,
     /// Whether the seeds have marked that candidate.
     pub is_unreachable: bool,
 }
@@ -111,6 +113,7 @@ impl Workload {
                 election: election.clone(),
                 leader: leader.member.address,
                 is_active,
+                is_failing: false,
                 is_unreachable,
             }
         });
@@ -137,6 +140,20 @@ impl Workload {
     #[must_use]
     pub fn with_services(mut self, counts: impl Iterator<Item = (String, (usize, usize))>) -> Self {
         self.services.extend(counts);
+        self
+    }
+
+    /// Adds what a seed has concluded from the grants of all seeds and from the history.
+    #[must_use]
+    pub fn with_verdicts(mut self, verdicts: &Verdicts) -> Self {
+        for state in &mut self.elections {
+            state.is_failing = verdicts.failing_elections.contains(&state.election);
+        }
+        for group in &mut self.groups {
+            group.idle = verdicts.idle_shards.get(&group.summary.name).cloned().unwrap_or_default();
+        }
+        self.elections.sort_by_key(|state| state.is_active && !state.is_failing);
+        self.groups.sort_by_key(|group| group.outage().is_none());
         self
     }
 
@@ -205,9 +222,14 @@ impl Workload {
             line(name, "stopped, because its last candidate has failed".to_owned(), Some("stopped"))
         });
         stopped.chain(self.elections.iter().map(
-            move |ElectionState { election, leader, is_active, is_unreachable }| {
+            move |ElectionState { election, leader, is_active, is_failing, is_unreachable }| {
                 let (state, outage) = if !self.is_confirmed {
                     (format!("{leader} is {UNCONFIRMED}"), None)
+                } else if *is_active && *is_failing {
+                    (
+                        format!("{leader} leads, but the work keeps failing"),
+                        Some("a leader that keeps failing"),
+                    )
                 } else if *is_active {
                     (format!("{leader} leads"), None)
                 } else if *is_unreachable {

@@ -72,7 +72,10 @@ pub use member_report::{MemberReport, ViewDigest};
 pub use mesh::{Answer, DirectoryState, ForwardedRequest, History, MeshMessage, SeedHello, SeedRecord};
 pub use note::Note;
 pub use own_request::{OwnAction, OwnRequest, TagUpdate};
-pub use problem::{Affected, MonitorMessage, Problem, ProblemList, ProblemMessage, SeedReport, Severity};
+pub use problem::{
+    Affected, IdleShards, LateGrant, MonitorMessage, Observations, Problem, ProblemList, ProblemMessage,
+    SeedReport, Severity, Verdicts,
+};
 pub use relay::Relay;
 pub use renewal::{Renewal, RenewalBallotMessage, RenewalMessage, RenewalVotes};
 pub use revocation::{Revocation, Revoked};

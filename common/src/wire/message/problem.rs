@@ -7,12 +7,16 @@
 //!   |                     | List ----------------------------------------->  |
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, Extensions, Timestamp};
+use super::SeedId;
+use crate::{Address, Extensions, MemberId, Timestamp};
+
+/// The tag of the first extension of a problem, of a list and of a report.
+const FIRST_TAG: u8 = 1;
 
 /// How urgent a problem is. The most urgent comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,6 +67,18 @@ pub struct Problem {
     pub extensions: Extensions,
 }
 
+impl Problem {
+    /// Returns the likely cause. It is `None` if the description states the cause, and from a seed before 0.5.0.
+    pub fn cause(&self) -> Option<String> {
+        self.extensions.get(FIRST_TAG).ok()?
+    }
+
+    /// Sets the likely cause.
+    pub fn set_cause(&mut self, cause: &str) {
+        self.extensions.insert(FIRST_TAG, &cause);
+    }
+}
+
 /// The problems that one seed knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProblemList {
@@ -72,6 +88,48 @@ pub struct ProblemList {
     pub problems: Vec<Problem>,
     /// The number of problems beyond the limit of each kind, by its name.
     pub omitted: BTreeMap<String, u64>,
+    /// Optional fields.
+    pub extensions: Extensions,
+}
+
+impl ProblemList {
+    /// Returns what the seed has concluded beside the problems, or `None` for a seed before 0.5.0.
+    pub fn verdicts(&self) -> Option<Verdicts> {
+        self.extensions.get(FIRST_TAG).ok()?
+    }
+
+    /// Sets what the seed has concluded.
+    pub fn set_verdicts(&mut self, verdicts: &Verdicts) {
+        self.extensions.insert(FIRST_TAG, verdicts);
+    }
+}
+
+/// The conclusions of a seed that programs read. The problems describe them for people.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verdicts {
+    /// The elections whose leaders keep failing.
+    pub failing_elections: BTreeSet<String>,
+    /// The shards whose reachable owner does not serve them, by group.
+    pub idle_shards: BTreeMap<String, IdleShards>,
+    /// For each seed, why it must not be stopped now, or `None` if it can be.
+    pub stops: BTreeMap<String, Option<String>>,
+    /// When a seed has last sent a backup, as far as the history shows.
+    pub last_backup: Option<Timestamp>,
+    /// Optional fields.
+    pub extensions: Extensions,
+}
+
+/// The shards of one group whose reachable owner does not serve them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdleShards {
+    /// The number of shards whose owner has no lease.
+    pub without_lease: u32,
+    /// Those owners.
+    pub owners: Affected,
+    /// The number of other shards whose work keeps failing.
+    pub failing: u32,
+    /// The first few of those.
+    pub first_failing: Vec<u32>,
     /// Optional fields.
     pub extensions: Extensions,
 }
@@ -128,6 +186,48 @@ pub struct SeedReport {
     pub lost_services: Vec<String>,
     /// Optional fields.
     pub extensions: Extensions,
+}
+
+impl SeedReport {
+    /// Returns the seed's observations, or `None` for a seed before 0.5.0.
+    pub fn observations(&self) -> Option<Observations> {
+        self.extensions.get(FIRST_TAG).ok()?
+    }
+
+    /// Sets the seed's observations.
+    pub fn set_observations(&mut self, observations: &Observations) {
+        self.extensions.insert(FIRST_TAG, observations);
+    }
+}
+
+/// What one seed observes of the other seeds and of the members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Observations {
+    /// Whether it passes its health check.
+    pub is_ready: bool,
+    /// Whether it has been ready for several seconds, which shows that the seeds have had no recent outage.
+    pub is_steady: bool,
+    /// The seeds that answer it, and itself.
+    pub reaches: BTreeSet<SeedId>,
+    /// The leaders and shard owners that do not renew its grant, and the other members whose grant has ended.
+    pub late: BTreeMap<MemberId, LateGrant>,
+    /// Whether `late` lacks some leaders or owners, because there are too many.
+    pub omits_holders: bool,
+    /// The first few members that it has admitted, and that still ask for their admission.
+    pub unstarted: Vec<MemberId>,
+    /// The time of the loss for each of the report's `lost_services`.
+    pub lost_at: Vec<Timestamp>,
+    /// Optional fields.
+    pub extensions: Extensions,
+}
+
+/// The state of a grant that its member does not renew.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LateGrant {
+    /// Whether the grant has ended.
+    pub has_ended: bool,
+    /// Whether the seed has recently heard from the member on a session.
+    pub is_heard: bool,
 }
 
 /// Some members: their number, and the first few addresses.

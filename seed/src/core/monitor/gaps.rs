@@ -93,6 +93,19 @@ impl Gaps {
         }
     }
 
+    /// Returns whether the seed has been ready for so long that no gap is open.
+    pub(crate) fn is_settled(&self, now: Instant) -> bool {
+        self.start_of_gap(now).is_none()
+    }
+
+    /// Ends the gap that this process has started with, because another seed has none. In a quick rolling restart, the next
+    /// leader would otherwise find such a gap on each seed. A later gap stays, because the report may be older than that.
+    pub(crate) fn handle_steady_seed(&mut self, now: Instant) {
+        if self.own(now).has_restarted {
+            self.close(now);
+        }
+    }
+
     /// Ends the gap, because this seed has applied a new entry that covers it.
     pub(crate) fn close(&mut self, now: Instant) {
         (self.last_ready, self.last_gap, self.survey) = (Some(now), None, None);
@@ -170,6 +183,17 @@ mod tests {
         assert_eq!(gaps.own(at(10)), Gap::default());
         assert!(gaps.record_ready(at(30)) && gaps.record_ready(at(33)));
         assert_eq!(gaps.own(at(33)), gap(24));
+    }
+
+    #[test]
+    fn steady_seed_ends_only_the_gap_of_a_restart() {
+        let mut gaps = Gaps { downtime: Duration::from_secs(10), ..Gaps::default() };
+        gaps.record_ready(at(1));
+        assert!(!gaps.is_settled(at(1)));
+        gaps.handle_steady_seed(at(1));
+        assert!(gaps.is_settled(at(2)));
+        gaps.handle_steady_seed(at(9));
+        assert_eq!(gaps.own(at(9)), gap(8));
     }
 
     #[test]

@@ -3,27 +3,50 @@
 //! Each seed sends the others a report of what only it knows, whenever that changes. Every seed can therefore compute the
 //! whole list, and an idle cluster sends nothing.
 
+mod admissions;
+mod attempts;
+mod backups;
+pub(crate) mod causes;
 mod gaps;
 mod joins;
 mod losses;
 mod member_warnings;
+mod past;
+mod restarts;
 pub(crate) mod rules;
+pub(crate) mod seeds;
 
 use std::collections::BTreeMap;
 
+use coterie_common::health::warnings::{self, Received};
 use coterie_common::history::SeedOutage;
 use coterie_common::wire::message::{ProblemList, SeedId, SeedReport};
 use coterie_common::{Instant, Timestamp};
 
 pub(crate) use gaps::Gap;
 
+/// The warnings that show a fault of a seed's own host.
+const HOST_WARNINGS: [&warnings::Kind; 5] = [
+    &warnings::CPU_THROTTLED,
+    &warnings::DISK_STALLED,
+    &warnings::DISK_SLOW,
+    &warnings::CANNOT_PROBE,
+    &warnings::CONNECTION_LIMIT,
+];
+
 /// What this seed has observed, and what the others have reported.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Monitor {
+    pub(crate) admissions: admissions::Admissions,
     pub(crate) gaps: gaps::Gaps,
     pub(crate) joins: joins::FailingJoins,
     pub(crate) losses: losses::Losses,
     pub(crate) members: member_warnings::MemberWarnings,
+    pub(crate) past: past::Past,
+    /// The warning about its own host in the last report of each seed. It outlasts the connection, which it may have ended.
+    pub(crate) host_warnings: BTreeMap<SeedId, String>,
+    /// Since when some seed must not be stopped.
+    pub(crate) intolerant_since: Option<Instant>,
     /// The last report of each other seed.
     pub(crate) reports: BTreeMap<SeedId, SeedReport>,
     /// The last report for each connected seed, and the earliest time of the next.
@@ -38,6 +61,16 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
+    /// Keeps the warning in `report` that shows a fault of the seed's host, and not of its links.
+    pub(crate) fn note_host_warning(&mut self, seed: SeedId, report: &SeedReport) {
+        let is_of_host =
+            |text: &&String| Received::new(text).kind.is_some_and(|kind| HOST_WARNINGS.contains(&kind));
+        match report.warnings.iter().find(is_of_host) {
+            Some(warning) => self.host_warnings.insert(seed, warning.clone()),
+            None => self.host_warnings.remove(&seed),
+        };
+    }
+
     /// Gives each problem the time at which this seed first listed it, unless its rule knows the start.
     pub(crate) fn add_starts(&mut self, list: &mut ProblemList, now: Timestamp) {
         let former = std::mem::take(&mut self.starts);

@@ -1,15 +1,16 @@
 //! The rules that turn the seeds' reports and the registry into problems. `Workload` has those for outages of the work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::health::problems::kinds::{self, Kind};
 use coterie_common::health::warnings::{Received, SEED_NOT_CONNECTED};
-use coterie_common::health::wording::{counted, rough_duration};
+use coterie_common::health::wording::{counted, listed, rough_duration};
 use coterie_common::history::SeedOutage;
 use coterie_common::wire::message::{Affected, Problem, SeedReport};
-use coterie_common::{Address, Epoch, Tags, Timestamp, format_tags, majority};
+use coterie_common::{Address, Epoch, MemberId, Tags, Timestamp, format_tags, majority};
 
+use super::seeds::{NOT_TOLERANT, SeedState};
 use crate::core::registry::{InstanceCounts, Registry};
 
 /// The setting of the lease, and its value on a seed that grants none.
@@ -22,15 +23,6 @@ const DEATHS_WITHIN: Duration = Duration::from_secs(60);
 
 /// How long a loss of members and an outage of the seeds stay in the list.
 const KEPT_FOR: Duration = Duration::from_secs(3_600);
-
-/// One seed, as the answering seed sees it.
-pub(crate) struct SeedState<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) is_voter: bool,
-    pub(crate) is_available: bool,
-    /// `None` if the seed is unavailable, or runs an older release.
-    pub(crate) report: Option<&'a SeedReport>,
-}
 
 /// Returns the problems of the seeds themselves. `listed` is the length of the answering seed's list.
 pub(crate) fn of_seeds(seeds: &[SeedState<'_>], listed: usize) -> Vec<Problem> {
@@ -99,13 +91,21 @@ fn of_fault_tolerance(listed: usize, voters: usize, available: usize, granting: 
     } else {
         return None;
     };
-    let summary = "the cluster would not survive the loss of one more seed";
-    Some(Problem::new(&kinds::NO_FAULT_TOLERANCE, "", summary).with_detail(&format!("{summary}: {cause}")))
+    Some(
+        Problem::new(&kinds::NO_FAULT_TOLERANCE, "", NOT_TOLERANT)
+            .with_detail(&format!("{NOT_TOLERANT}: {cause}")),
+    )
 }
 
 /// Builds a problem from the singular and the plural of its phrase. The summary counts several members, and the detail
 /// names them.
-fn of_members(kind: &Kind, key: &str, affected: &Affected, [one, several]: [&str; 2], text: &str) -> Problem {
+pub(crate) fn of_members(
+    kind: &Kind,
+    key: &str,
+    affected: &Affected,
+    [one, several]: [&str; 2],
+    text: &str,
+) -> Problem {
     let names = affected.first.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let problem = if affected.count == 1 {
         Problem::new(kind, key, format!("{names} {one}{text}"))
@@ -176,7 +176,15 @@ pub(crate) fn of_deaths(registry: &Registry, now: Timestamp) -> Vec<Problem> {
     for series in deaths.chunk_by(|first, second| second.0.since(first.0) < DEATHS_WITHIN) {
         let (since, _, epoch) = series[0];
         let dead: BTreeMap<Address, _> = series.iter().map(|(_, dead, _)| (dead.address, *dead)).collect();
-        if dead.len() < 2 || has_regrown(registry, epoch, series[series.len() - 1].2) {
+        let last_join = || dead.values().map(|it| it.incarnation.0).max().map_or(epoch, Epoch);
+        let surge_from = registry.epoch_before(epoch, DEATHS_WITHIN);
+        if dead.len() < 2
+            || has_regrown(
+                registry,
+                [surge_from, epoch, series[series.len() - 1].2],
+                last_join() < surge_from,
+            )
+        {
             continue;
         }
         let mut tags =
@@ -200,16 +208,33 @@ pub(crate) fn of_deaths(registry: &Registry, now: Timestamp) -> Vec<Problem> {
 
 /// Returns whether the cluster has been as large after the epoch `last` as it was before `first`. An orchestrator replaces
 /// members at new addresses, and the restart of another member replaces none.
-fn has_regrown(registry: &Registry, first: Epoch, last: Epoch) -> bool {
+///
+/// A rolling update starts new members first, so the growth from the epoch `surge_from` on counts too. Unless the dead `are_older`
+/// than that, the cluster may only just have started. No more then count than have joined between the deaths.
+fn has_regrown(registry: &Registry, [surge_from, first, last]: [Epoch; 3], are_older: bool) -> bool {
     let all = registry.members().map(|it| it.id).chain(registry.ended().map(|it| it.id));
     let changes = all.map(|id| (id.incarnation.0, 1)).chain(registry.ended().map(|it| (it.epoch.0, -1)));
-    let mut changes: Vec<(u64, i32)> = changes.filter(|(epoch, _)| *epoch >= first.0).collect();
+    let mut changes: Vec<(u64, i32)> = changes.filter(|(epoch, _)| *epoch >= surge_from.0).collect();
     changes.sort_unstable();
-    let mut growth = 0;
-    changes.into_iter().any(|(epoch, change)| {
-        growth += change;
-        epoch > last.0 && growth >= 0
+    let (before, after) = changes.split_at(changes.partition_point(|(epoch, _)| *epoch < first.0));
+    let surge: i32 = before.iter().map(|(_, change)| change).sum();
+    let between =
+        after.iter().filter(|(epoch, change)| *epoch < last.0 && *change > 0).map(|(_, change)| change).sum();
+    let mut growth = if are_older { surge } else { surge.min(between) }.max(0);
+    // The deaths of one entry count together.
+    after.chunk_by(|one, other| one.0 == other.0).any(|entry| {
+        growth += entry.iter().map(|(_, change)| change).sum::<i32>();
+        entry[0].0 >= last.0 && growth >= 0
     })
+}
+
+/// Returns the note about the `shards` of `group` that their owners keep releasing, if there are any.
+pub(crate) fn of_releases(group: &str, shards: impl Iterator<Item = (u32, MemberId)>) -> Option<Problem> {
+    let (shards, owners): (Vec<u32>, BTreeSet<Address>) =
+        shards.map(|(shard, owner)| (shard, owner.address)).unzip();
+    let summary = format!("shard group {group} has shards that their owner keeps releasing");
+    let detail = format!("{summary}: {} on {}", listed(&shards, 8), listed(&Vec::from_iter(owners), 3));
+    (!shards.is_empty()).then(|| Problem::new(&kinds::SHARD_RELEASED, group, summary).with_detail(&detail))
 }
 
 /// Returns the notes about drains, one for each reason.
@@ -249,8 +274,14 @@ mod tests {
                 ..SeedReport::default()
             };
             let reports: Vec<_> = leases.iter().map(report).collect();
-            let state =
-                |(name, report)| SeedState { name, is_voter: true, is_available: true, report: Some(report) };
+            let state = |(name, report)| SeedState {
+                id: coterie_common::wire::message::SeedId(0),
+                name,
+                is_voter: true,
+                is_available: true,
+                report: Some(report),
+                observations: None,
+            };
             let seeds: Vec<_> = ["a", "b", "c"].into_iter().zip(&reports).map(state).collect();
             let problems = of_seeds(&seeds, 3);
             problems.into_iter().find(|it| it.kind == kinds::SETTINGS_DIFFER.name).unwrap().names

@@ -675,6 +675,13 @@ impl Registry {
         self.ended.entries.iter().map(|it| (it.ended.id, &it.tags))
     }
 
+    /// Returns the first retained epoch that is at most `time` older than `epoch`.
+    pub(crate) fn epoch_before(&self, epoch: Epoch, time: Duration) -> Epoch {
+        let mut earlier = self.epoch_times.iter().rev().skip_while(|(it, _)| *it > epoch).peekable();
+        let from = earlier.peek().map(|(_, at)| at.before(time));
+        earlier.take_while(|(_, at)| Some(*at) >= from).last().map_or(epoch, |(first, _)| *first)
+    }
+
     /// Returns the retained history of epochs and removals, oldest first.
     pub fn past(&self) -> impl Iterator<Item = Past> {
         let past = |epoch| Past { epoch, at: None, ended: Vec::new() };

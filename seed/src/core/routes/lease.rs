@@ -120,7 +120,7 @@ impl Seed {
     ///
     /// A JSON member needs a run ID, and a cluster version that excludes older seeds. After a restart or a change of
     /// voters, such a seed would vote for its removal without waiting for earlier grants to end.
-    fn can_grant_to(&self, member: &Member) -> bool {
+    pub(super) fn can_grant_to(&self, member: &Member) -> bool {
         match member.wire {
             Wire::Native => true,
             Wire::Json => {

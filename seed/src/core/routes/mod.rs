@@ -26,6 +26,7 @@ mod lease_lapse;
 mod log;
 mod monitor;
 mod operators;
+mod problems;
 mod queries;
 mod rate_limits;
 mod reachability;

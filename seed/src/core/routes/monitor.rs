@@ -1,18 +1,18 @@
-//! Routes for the list of problems: this seed's report, the other seeds' reports, and the members' warnings.
+//! Routes for the evidence behind the list of problems: this seed's report, the other seeds' reports, and the members' warnings.
 
 use std::time::Duration;
 
-use coterie_common::health::problems::{Workload, kinds};
 use coterie_common::wire::codec::encoded_size;
 use coterie_common::wire::message::{
-    MeshMessage, MonitorMessage, Outages, Problem, ProblemList, ProblemMessage, SeedId, SeedReport,
-    SessionMessage,
+    LateGrant, MeshMessage, MonitorMessage, Observations, Outages, ProblemList, ProblemMessage, SeedId,
+    SeedReport, SessionMessage,
 };
-use coterie_common::{Catalog, Feature, Role};
+use coterie_common::{Feature, Instant, Member, Role, Wire};
 
 use crate::core::effect::SessionId;
 use crate::core::monitor::Gap;
-use crate::core::monitor::rules::{self, LEASE, NO_LEASE, SeedState};
+use crate::core::monitor::rules::{LEASE, NO_LEASE};
+use crate::core::monitor::seeds::Holders;
 use crate::core::{Counter, Seed};
 
 /// The interval between two computations of the list, and what each member or instance adds to it. That is about 200
@@ -22,6 +22,12 @@ const REVIEW_INTERVAL_PER_ITEM: Duration = Duration::from_micros(50);
 
 /// The average rate of the reports to one seed, in bytes per second. They share a thin link with the votes.
 const REPORT_RATE: usize = 512;
+
+/// The number of members with a late grant in a report.
+const LATE_MAX: usize = 64;
+
+/// How long after its end a grant is reported as ended. The removal of a dead member commits within that time.
+const ENDED_AFTER: Duration = Duration::from_secs(2);
 
 impl Seed {
     /// Starts the reports and the notes about outages. `downtime` is how long before its start this seed was last ready.
@@ -53,7 +59,13 @@ impl Seed {
 
     pub(super) fn handle_monitor_message(&mut self, from: SeedId, message: MonitorMessage) {
         match message {
-            MonitorMessage::Report(report) => drop(self.monitor.reports.insert(from, *report)),
+            MonitorMessage::Report(report) => {
+                if report.observations().is_some_and(|it| it.is_steady) {
+                    self.monitor.gaps.handle_steady_seed(self.cx.now);
+                }
+                self.monitor.note_host_warning(from, &report);
+                self.monitor.reports.insert(from, *report);
+            }
             MonitorMessage::GapRequest(number) => self.answer_gap_request(from, number),
             MonitorMessage::Gap { number, duration, has_restarted, has_stalled } => {
                 self.monitor.gaps.handle_answer(from, number, Gap { duration, has_restarted, has_stalled });
@@ -66,12 +78,14 @@ impl Seed {
     pub(super) fn poll_monitor(&mut self) {
         let (Some(review_at), now) = (self.monitor.review_at, self.cx.now) else { return };
         self.poll_seed_outages();
-        if now < review_at {
+        // A seed that has just connected gets its first report at once.
+        if now < review_at && self.monitoring_seeds().iter().all(|it| self.monitor.sent.contains_key(it)) {
             return;
         }
         let items = u32::try_from(self.registry.whole_view_cost()).unwrap_or(u32::MAX);
         self.monitor.review_at = Some(now + REVIEW_INTERVAL + REVIEW_INTERVAL_PER_ITEM * items);
         self.monitor.reports.retain(|seed, _| !self.registry.is_gone(*seed));
+        self.monitor.host_warnings.retain(|seed, _| !self.registry.is_gone(*seed));
         let own = self.own_report();
         for seed in self.monitoring_seeds() {
             if self.monitor.sent.get(&seed).is_none_or(|(sent, next_at)| *sent != own && now >= *next_at) {
@@ -108,6 +122,7 @@ impl Seed {
             let others =
                 self.monitoring_seeds().into_iter().filter_map(|seed| self.monitor.reports.get(&seed));
             self.monitor.losses.poll(time, others.flat_map(|report| &report.losses));
+            self.adopt_lost_services();
         }
         let [member_warnings, former_warnings] = self.monitor.members.poll(
             now,
@@ -121,7 +136,7 @@ impl Seed {
             ("--failure-timeout", format!("{:?}", config.timeouts().base())),
             ("--admit", if config.keys.requires_tokens { "token" } else { "open" }.to_owned()),
         ];
-        SeedReport {
+        let mut report = SeedReport {
             settings: settings.map(|(option, value)| (option.to_owned(), value)).into(),
             warnings: self
                 .cx
@@ -137,86 +152,58 @@ impl Seed {
             leaders_without_grant,
             lost_services,
             ..SeedReport::default()
-        }
-    }
-
-    fn list_problems(&mut self, own: &SeedReport) -> ProblemList {
-        let (status, now, others) = (self.status(), self.cx.system_time(), self.monitoring_seeds());
-        let seeds = self.registry.seeds().iter().map(|(&id, record)| SeedState {
-            name: &record.address,
-            is_voter: self.registry.is_voter(id),
-            is_available: self.leadership.is_available(self.cx.now, &self.registry, id),
-            report: if id == self.id() {
-                Some(own)
-            } else {
-                self.monitor.reports.get(&id).filter(|_| others.contains(&id))
-            },
-        });
-        let mut seeds: Vec<_> = seeds.collect();
-        if !self.registry.seeds().contains_key(&self.id()) {
-            seeds.push(SeedState {
-                name: &status.seed,
-                is_voter: false,
-                is_available: true,
-                report: Some(own),
-            });
-        }
-        let reports: Vec<_> = seeds.iter().filter_map(|seed| seed.report).collect();
-        let mut problems =
-            [rules::of_seeds(&seeds, self.cx.config.seeds.len()), rules::of_reports(&reports)].concat();
-        problems.extend(Problem::of_unready_seed(&status));
-        if self.serves_view() {
-            problems.extend(self.problems_of_work(own, &reports, status.stale_for.is_none()));
-            problems.extend(
-                rules::of_deaths(&self.registry, now).into_iter().chain(rules::of_drains(&self.registry)),
-            );
-            problems.extend(
-                self.monitor.last_outage.as_ref().and_then(|outage| rules::of_past_outage(outage, now)),
-            );
-        } else if status.stale_for.is_none() {
-            let summary = format!("seed {} has no complete view yet", status.seed);
-            problems.push(Problem::new(&kinds::SEED_NOT_READY, &status.seed, summary));
-        }
-        let mut list = ProblemList::new(Some(status.seed), problems);
-        self.monitor.add_starts(&mut list, now);
-        list
-    }
-
-    fn problems_of_work(
-        &self,
-        own: &SeedReport,
-        reports: &[&SeedReport],
-        is_confirmed: bool,
-    ) -> Vec<Problem> {
-        let outages = |it: &&SeedReport| Outages {
-            leaders_without_grant: it.leaders_without_grant.clone(),
-            lost_services: it.lost_services.clone(),
         };
-        let (mut outages, leaders): (Vec<_>, _) =
-            (reports.iter().map(outages).collect(), self.registry.leaders());
-        // A seed without a lease misses no grant, but it gives none either.
-        let grants = |it: &&SeedReport| it.settings.get(LEASE).is_some_and(|lease| lease != NO_LEASE);
-        if reports.iter().any(grants) {
-            for (_, outages) in reports.iter().zip(&mut outages).filter(|(report, _)| !grants(report)) {
-                outages.leaders_without_grant = leaders.elections.keys().cloned().collect();
+        report.set_observations(&self.observations());
+        report
+    }
+
+    /// Records that the member on a session has a view.
+    pub(super) fn note_started(&mut self, id: SessionId) {
+        if let Some(member) = self.sessions.member_on(id) {
+            self.monitor.admissions.handle_started(member);
+        }
+    }
+
+    /// Takes over the services that were lost before this process started. It has seen the later losses itself.
+    fn adopt_lost_services(&mut self) {
+        let started = self.cx.wall_time(Instant::START);
+        for report in self.monitor.reports.values().filter(|it| !it.lost_services.is_empty()) {
+            let times = report.observations().unwrap_or_default().lost_at;
+            for (service, at) in report.lost_services.iter().zip(times).filter(|(_, at)| *at < started) {
+                self.lost_services.adopt(service, at);
             }
         }
-        let counts = self.monitor.losses.counts();
-        let work = Workload::new(
-            &Catalog::default(),
-            &leaders,
-            self.shard_groups(),
-            &self.failures(),
-            &outages,
-            is_confirmed,
-        )
-        .with_services(counts.iter().map(|(name, it)| (name.clone(), (it.available, it.total))));
-        let mut problems: Vec<_> = work.problems().collect();
-        for (name, loss) in &own.losses {
-            if !problems.iter().any(|it| it.kind == kinds::SERVICE_UNAVAILABLE.name && it.key == *name) {
-                problems.push(rules::of_loss(name, *loss, counts.get(name).copied().unwrap_or_default()));
-            }
+    }
+
+    fn observations(&mut self) -> Observations {
+        let (now, lease) = (self.cx.now, self.lease());
+        let is_late =
+            |member: &&Member| self.can_grant_to(member) && self.voter.leases.is_late(now, member.id, lease);
+        let late: Vec<&Member> =
+            self.registry.members().map(|it| &**it).filter(|it| !lease.is_zero() && is_late(it)).collect();
+        let holders = if late.is_empty() { Holders::new() } else { self.holders(&self.shard_groups()) };
+        let (holders, others): (Vec<_>, Vec<_>) =
+            late.into_iter().partition(|it| holders.contains_key(&it.id));
+        let state = |member: &Member| {
+            let has_ended = self.voter.leases.time_without_grant(now, member.id) >= lease + ENDED_AFTER;
+            let is_heard = self.sessions.last_frame_at(member.id).is_some_and(|at| now.since(at) < lease / 2);
+            (member.id, LateGrant { has_ended, is_heard })
+        };
+        // The log does not say which JSON members want a lease.
+        let wants_lease = |it: &&Member| it.wire == Wire::Native || self.voter.leases.has_ever_granted(it.id);
+        let others = others.into_iter().filter(wants_lease).map(state).filter(|(_, grant)| grant.has_ended);
+        let omits_holders = holders.len() > LATE_MAX;
+        let late = holders.into_iter().map(state).chain(others).take(LATE_MAX).collect();
+        let seeds = self.registry.seeds().keys().copied();
+        Observations {
+            reaches: seeds.filter(|seed| self.leadership.is_available(now, &self.registry, *seed)).collect(),
+            is_ready: self.passes_health_check(),
+            is_steady: self.is_steady(),
+            late,
+            omits_holders,
+            unstarted: self.monitor.admissions.poll(now, |member| self.registry.member(member).is_some()),
+            lost_at: self.lost_services.times(),
+            ..Observations::default()
         }
-        problems
     }
 }

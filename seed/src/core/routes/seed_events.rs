@@ -73,6 +73,11 @@ impl Seed {
         self.poll_survey();
     }
 
+    /// Returns whether this seed is ready, and its last gap is over. A seed that fails at its first write is ready for a moment.
+    pub fn is_steady(&self) -> bool {
+        self.is_ready() && self.monitor.gaps.is_settled(self.cx.now)
+    }
+
     pub(super) fn answer_gap_request(&mut self, leader: SeedId, number: u64) {
         self.monitor.gaps.record_run(self.cx.now);
         let Gap { duration, has_restarted, has_stalled } = self.monitor.gaps.own(self.cx.now);

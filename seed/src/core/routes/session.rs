@@ -128,7 +128,10 @@ impl Seed {
             }
             SessionMessage::HealthScore(score) => self.sessions.set_health_score(id, score),
             SessionMessage::Upgrade(target) => self.handle_upgrade(id, target),
-            SessionMessage::ViewDigest(digest) => self.sessions.set_digest(id, digest),
+            SessionMessage::ViewDigest(digest) => {
+                self.note_started(id);
+                self.sessions.set_digest(id, digest);
+            }
             SessionMessage::ReportsRequest => self.handle_reports_request(id),
             SessionMessage::BackupRequest { linearizable } => self.handle_backup_request(id, linearizable),
             SessionMessage::StatusRequest => self.handle_status_request(id),
@@ -276,6 +279,7 @@ impl Seed {
     }
 
     fn handle_links(&mut self, id: SessionId, links: Links) {
+        self.note_started(id);
         let fits = links.to.len() <= LINKS_MAX;
         let member = self.sessions.member_on(id).filter(|_| fits);
         let taken = member.is_some_and(|m| self.presence.handle_link_report(&self.registry, m, links));
@@ -383,6 +387,10 @@ impl Seed {
         for (id, member) in &admitted {
             self.announce_rejoin_period(*id);
             self.announce_scope(*id, *member);
+            // A JSON member registers again on each session.
+            if self.registry.member(*member).is_some_and(|it| it.wire == Wire::Native) {
+                self.monitor.admissions.record_answer(self.cx.now, *member);
+            }
         }
         self.sessions.send_admissions(&mut self.cx, &self.registry, &self.presence, &admitted);
         admitted.into_keys().for_each(|id| _ = self.grant_for_last_ping(id));

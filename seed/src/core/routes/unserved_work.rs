@@ -16,7 +16,7 @@ impl Seed {
             queues.filter(|(_, queue)| queue.first().is_some_and(|first| lacks_grant(first.member)));
         Outages {
             leaders_without_grant: blocked.map(|(election, _)| election.clone()).collect(),
-            lost_services: self.lost_services.poll(self.cx.now, &self.registry).cloned().collect(),
+            lost_services: self.lost_services.poll(self.cx.system_time(), &self.registry).cloned().collect(),
         }
     }
 
@@ -49,7 +49,7 @@ impl Seed {
             for dead in deaths.iter().map(|death| death.dead) {
                 let advertised = self.registry.services_of(dead).map(|(_, it)| it.advertisement.clone());
                 self.lost_services.record_death(
-                    self.cx.now,
+                    self.cx.system_time(),
                     &advertised.unwrap_or_default(),
                     self.registry.registered_by(dead),
                 );

@@ -38,7 +38,7 @@ impl Seed {
             self.voter.leases.record_outage(self.cx.now);
         }
         self.poll_rejoin();
-        let _ = self.lost_services.poll(self.cx.now, &self.registry);
+        let _ = self.lost_services.poll(self.cx.system_time(), &self.registry);
         self.leadership.poll_quorum(&mut self.cx, &self.registry);
         self.leadership.poll_warnings(&mut self.cx, &self.registry);
         let is_unable = self.voter.cannot_probe(self.cx.now);

@@ -162,6 +162,17 @@ impl Leases {
         self.grants.get(&member).is_some_and(|grant| grant.until > Instant::START)
     }
 
+    /// Returns whether `member` has missed two renewals of its grant, or has never had one from this process.
+    pub(crate) fn is_late(&self, now: Instant, member: MemberId, lease: Duration) -> bool {
+        self.grants.get(&member).is_none_or(|grant| grant.until < now + lease / 2)
+    }
+
+    /// Returns the time since the last renewal of `member`. Its join and the start of the wait for unknown grants count too.
+    pub(crate) fn time_without_grant(&self, now: Instant, member: MemberId) -> Duration {
+        let renewed = self.grants.get(&member).map_or(Instant::START, |grant| grant.renewed);
+        now.since(renewed.max(self.counts_since))
+    }
+
     /// Returns the members that have not renewed their grant for `time`, each once per grant.
     pub(crate) fn poll_lapsing(&mut self, now: Instant, time: Duration) -> Vec<MemberId> {
         assert!(!time.is_zero(), "a zero lapse time makes every grant lapse");

@@ -325,7 +325,7 @@ impl Node {
             self.poll_directories();
             self.poll_tokens();
             // A simulated seed has no real directory.
-            self.ready_mark.poll(self.clock.now(), || !cfg!(coterie_simulated) && self.core.is_ready());
+            self.ready_mark.poll(self.clock.now(), || !cfg!(coterie_simulated) && self.core.is_steady());
             self.denials.poll(self.clock.now()).inspect(|line| self.event_log.log(line));
             self.health.poll(&mut self.core, &self.log, &self.mesh, &self.event_log, self.connections.len());
             if let Shutdown::Stopped(reason) = self.shutdown {

@@ -5,6 +5,7 @@
 //! The limits are rules of the registry: changing one needs a new cluster version.
 
 mod derive;
+mod feed;
 mod outages;
 mod query;
 #[cfg(test)]
@@ -23,6 +24,9 @@ use serde::{Deserialize, Serialize};
 /// What an event takes beside its encoding, and a stream beside its name and its events, in bytes.
 const EVENT_BYTES: usize = 24;
 const STREAM_BYTES: usize = 192;
+
+/// The name of the stream that has the backups.
+const BACKUPS: &str = "backups and requests";
 
 /// The name of the stream of the seeds' outages.
 const OUTAGES: &str = "the seeds' outages and leaders";
@@ -66,7 +70,7 @@ fn place_of(event: &HistoryEvent) -> (Class, &str) {
     match &event.kind {
         // A single seed can add these, so they must not push out the decisions.
         EventKind::Cluster(ClusterEvent::BackedUp | ClusterEvent::UpgradeRequested(_)) => {
-            (Class::Cluster, "backups and requests")
+            (Class::Cluster, BACKUPS)
         }
         EventKind::Cluster(
             ClusterEvent::SeedLeader(..)

@@ -49,6 +49,11 @@ impl ShardGroups {
         shown.map(|(name, group)| group.summary(name, now)).collect()
     }
 
+    /// Returns whether the group `name` exists.
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.groups.contains_key(name)
+    }
+
     /// Returns the owners of the group `name`.
     pub fn table(&self, name: &str) -> ShardTable {
         self.groups.get(name).map(|group| ShardTable::new(&group.changes(None))).unwrap_or_default()
