@@ -333,6 +333,19 @@ pub enum Command {
         #[command(flatten)]
         seed: AnySeed,
     },
+    /// Check whether a seed can be stopped now without ending the quorum or any work
+    ///
+    /// The seeds answer from their present connections, and from the leases that they renew for the leaders and the shard
+    /// owners. The exit status is 0 if the seed can be stopped. Otherwise it is 1, and the message names the work that would
+    /// stop. The answer reserves nothing, so stop one seed at a time.
+    #[command(after_help = "Example:\n  until coterie seed-can-stop 127.0.0.1:5013; do sleep 1; done")]
+    SeedCanStop {
+        /// Address of the seed, as in the seed list
+        #[arg(value_name = "IP:PORT", value_parser = canonical)]
+        address: String,
+        #[command(flatten)]
+        seed: AnySeed,
+    },
     /// Save, verify or restore a backup of the cluster
     ///
     /// A backup holds what members cannot bring back by rejoining: the epoch, the used and revoked tokens, the longest
@@ -519,6 +532,7 @@ impl Command {
             Command::SeedReplace { address, force, seed } => {
                 change(seed, SeedChange::Replace { address, force })
             }
+            Command::SeedCanStop { address, seed } => block_on(crate::can_stop::can_stop(seed, address)),
             Command::Backup(command) => command.execute(),
             Command::Upgrade(args) => block_on(upgrade(args)),
             Command::Share { directory } => share::run(&directory),

@@ -3,6 +3,7 @@
 //! `coterie seed` and `coterie peer` run the nodes themselves, so one executable covers every role.
 
 pub mod backup;
+mod can_stop;
 pub mod change_member;
 mod change_seeds;
 pub mod command;

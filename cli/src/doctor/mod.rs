@@ -46,6 +46,9 @@ pub struct DoctorArgs {
     /// Accept script checks in those definitions; the command does not run them
     #[arg(long, requires = "services_dir")]
     enable_script_checks: bool,
+    /// Also exit with status 1 if the seeds list an outage
+    #[arg(long, conflicts_with = "services_dir")]
+    fail_on_outage: bool,
     #[command(flatten)]
     seed: AnySeed,
 }
@@ -54,7 +57,7 @@ pub struct DoctorArgs {
 pub async fn doctor(args: DoctorArgs) -> Result<(), Failure> {
     match args.services_dir {
         Some(path) => check_directory(&path, args.enable_script_checks),
-        None => check_cluster(args.seed).await,
+        None => check_cluster(args.seed, args.fail_on_outage).await,
     }
 }
 
@@ -73,7 +76,7 @@ fn check_directory(path: &Path, allows_scripts: bool) -> Result<(), Failure> {
     }
 }
 
-async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
+async fn check_cluster(seed: AnySeed, fail_on_outage: bool) -> Result<(), Failure> {
     let names = seed.addresses()?;
     let mut report = Report::default();
     report.extend([check_descriptor_limit(), check_icmp()]);
@@ -148,7 +151,13 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
         }
         print_verdict(&list)?;
     }
-    if failed == 0 { Ok(()) } else { Err(Failure::running(format!("{failed} of {checks} checks failed"))) }
+    if failed > 0 {
+        Err(Failure::running(format!("{failed} of {checks} checks failed")))
+    } else if fail_on_outage && list.problems.iter().any(|it| it.severity == Severity::Outage) {
+        Err(Failure::running("the seeds list an outage"))
+    } else {
+        Ok(())
+    }
 }
 
 /// Prints the services, elections and groups that `list` does not name.

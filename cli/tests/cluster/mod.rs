@@ -15,5 +15,6 @@ pub(crate) mod secure;
 mod seed_changes;
 mod seeds;
 mod slow_link;
+mod symptoms;
 mod token_renewals;
 mod tokens;

@@ -11,12 +11,12 @@ use super::tokens::{coterie, token_file};
 use crate::common::http::{get, http_address, json};
 use crate::common::{ClusterLogs, TestCluster, became_true, status, wait_until};
 
-fn list(cluster: &TestCluster, node: usize) -> Vec<Value> {
+pub(super) fn list(cluster: &TestCluster, node: usize) -> Vec<Value> {
     json(http_address(cluster, node), "/v1/problems")["problems"].as_array().unwrap().clone()
 }
 
 /// Waits until `node` lists a problem of `kind` whose detail has `text`.
-fn wait_for(cluster: &TestCluster, node: usize, kind: &str, text: &str) -> Value {
+pub(super) fn wait_for(cluster: &TestCluster, node: usize, kind: &str, text: &str) -> Value {
     let mut found = None;
     let is_listed = became_true(|| {
         found = list(cluster, node)
@@ -28,7 +28,7 @@ fn wait_for(cluster: &TestCluster, node: usize, kind: &str, text: &str) -> Value
     found.unwrap()
 }
 
-fn wait_until_clear(cluster: &TestCluster, node: usize) {
+pub(super) fn wait_until_clear(cluster: &TestCluster, node: usize) {
     assert!(
         became_true(|| list(cluster, node).iter().all(|it| it["severity"] == "note")),
         "{:#?}",
@@ -36,18 +36,18 @@ fn wait_until_clear(cluster: &TestCluster, node: usize) {
     );
 }
 
-fn start_and_wait(cluster: &mut TestCluster, seeds: &[usize]) {
+pub(super) fn start_and_wait(cluster: &mut TestCluster, seeds: &[usize]) {
     let mark = cluster.mark();
     seeds.iter().for_each(|seed| cluster.start(*seed));
     cluster.wait_for("the start", mark, seeds, |_, it| it.event == "LISTENING");
     wait_until("the seeds", || seeds.iter().all(|seed| get(http_address(cluster, *seed), "/ready").0 == 200));
 }
 
-fn history(cluster: &TestCluster, query: &str) -> Vec<Value> {
+pub(super) fn history(cluster: &TestCluster, query: &str) -> Vec<Value> {
     json(http_address(cluster, 0), &format!("/v1/history?{query}"))["events"].as_array().unwrap().clone()
 }
 
-fn form(seeds: usize, peers: usize, seed_options: &str, peer_options: &[&str]) -> TestCluster {
+pub(super) fn form(seeds: usize, peers: usize, seed_options: &str, peer_options: &[&str]) -> TestCluster {
     let shared = ["--http", "0", "--failure-timeout", "4s"];
     let seed_options: Vec<_> = shared.into_iter().chain(seed_options.split_whitespace()).collect();
     let mut cluster = TestCluster::prepare(seeds, peers, &seed_options, &[&shared, peer_options].concat());
