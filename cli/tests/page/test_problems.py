@@ -63,6 +63,18 @@ class ProblemsTest(StubbedCase):
         self.expect("#heading", "^Members p1 member p1 warns$")
         self.expect("#content tbody", row)
 
+    def test_cause_stands_between_the_description_and_the_next_step(self):
+        causes = (f"{P1} answers probes, but has no session with any seed", "cause unknown", HOSTILE, None)
+        fields = {"detail": "No work is done.", "next_step": "Act."}
+        listed = [problem("outage", f"job {n} stands", cause=cause, **fields) for n, cause in enumerate(causes)]
+        self.visit_with(*listed, problem("note", "job 4 stands", **fields))
+        shown = (f"Cause: {causes[0]} ", "cause unknown ", f"Cause: {ESCAPED} ", "", "")
+        rows = (rf"\w+ job {n} stands No work is done. {cause}the cluster Act." for n, cause in enumerate(shown))
+        self.expect_view("problems", f"^{' '.join(rows)}$", "#content tbody")
+        self.assertEqual(self.browser.all("img"), [])
+        self.assert_view_readable("problems-cause")
+        self.expect_view("problems?q=probes", "^outage job 0 [^A]* Act.$", "#content tbody")
+
     def test_named_services_stay_listed_and_marked(self):
         gone = problem("outage", "admin is gone", "service", "admin")
         self.visit_with(gone, problem("warning", "web has lost 2 of 3", "service", "web"))

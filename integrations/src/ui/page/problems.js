@@ -57,6 +57,10 @@ const showDetail = (problem, cluster) => {
   return rest ? note(userText(rest)) : null;
 };
 
+/** Returns the cause of a problem, or null if the node states none. */
+const showCause = ({ cause }) =>
+  (cause ? make('p', { className: 'cause' }, /^cause\b/.test(cause) ? null : 'Cause: ', userText(cause)) : null);
+
 /** Turns each part between backticks into a `code` element. */
 const showCommands = (text) => escapeControls(text).split(/`([^`]+)`/).map((part, index) => (index % 2 ? make('code', {}, part) : part));
 
@@ -66,7 +70,7 @@ export const showProblemTable = (problems, cluster) => {
   const cellsOf = (problem) => [
     [marked(markOf(problem), userText(problem.severity))],
     [problem.since ? showTime(new Date(problem.since)) : null],
-    [make('b', {}, summaryOf(problem, cluster)), showDetail(problem, cluster)],
+    [make('b', {}, summaryOf(problem, cluster)), showDetail(problem, cluster), showCause(problem)],
     showAffected(problem, cluster),
     showCommands(problem.next_step ?? ''),
   ];

@@ -14,7 +14,7 @@ export const problemsView = ({ cluster, route }) => {
   const view = { title: 'Problems', hint: 'any word of a problem' };
   if (!report) return { ...view, body: [note('Cannot load the problems: ', userText(reportError?.message ?? ''))] };
   const matches = matcherOf(route);
-  const found = problems.filter((it) => matches(() => [it.severity, it.kind, summaryOf(it, cluster), it.detail, ...it.names]));
+  const found = problems.filter((it) => matches(() => [it.severity, it.kind, summaryOf(it, cluster), it.detail, it.cause ?? '', ...it.names]));
   const page = paginate(found, ROWS_MAX, route, 'page');
   const disagreement = [describeDivergence(cluster), describeLag(cluster)].filter(Boolean).join('; ');
   const isWell = hasFreshReport && !disagreement && failuresOf(cluster).length === 0;
