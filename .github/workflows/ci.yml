@@ -49,7 +49,7 @@ jobs:
           - .ci/full
           - .ci/search runs nodes properties debian
           - .ci/search fuzz python_fuzz
-          - .ci/search release
+          - .ci/search release judge
           - .ci/search faults benchmarks old_upgrades
           - .ci/search inherited install wasm platforms
     runs-on: ubuntu-24.04
