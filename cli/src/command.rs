@@ -336,8 +336,8 @@ pub enum Command {
     /// Check whether a seed can be stopped now without ending the quorum or any work
     ///
     /// The seeds answer from their present connections, and from the leases that they renew for the leaders and the shard
-    /// owners. The exit status is 0 if the seed can be stopped. Otherwise it is 1, and the message names the work that would
-    /// stop. The answer reserves nothing, so stop one seed at a time.
+    /// owners. The exit status is 0 if the seed can be stopped. It is 1 if it cannot, and the message names the work that
+    /// would stop. A cluster of one or two seeds can spare none. The answer reserves nothing, so stop one seed at a time.
     #[command(after_help = "Example:\n  until coterie seed-can-stop 127.0.0.1:5013; do sleep 1; done")]
     SeedCanStop {
         /// Address of the seed, as in the seed list

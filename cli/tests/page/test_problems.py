@@ -68,7 +68,7 @@ class ProblemsTest(StubbedCase):
         fields = {"detail": "No work is done.", "next_step": "Act."}
         listed = [problem("outage", f"job {n} stands", cause=cause, **fields) for n, cause in enumerate(causes)]
         self.visit_with(*listed, problem("note", "job 4 stands", **fields))
-        shown = (f"Cause: {causes[0]} ", "cause unknown ", f"Cause: {ESCAPED} ", "", "")
+        shown = (f"Likely cause: {causes[0]} ", "cause unknown ", f"Likely cause: {ESCAPED} ", "", "")
         rows = (rf"\w+ job {n} stands No work is done. {cause}the cluster Act." for n, cause in enumerate(shown))
         self.expect_view("problems", f"^{' '.join(rows)}$", "#content tbody")
         self.assertEqual(self.browser.all("img"), [])

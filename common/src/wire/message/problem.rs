@@ -228,6 +228,8 @@ pub struct LateGrant {
     pub has_ended: bool,
     /// Whether the seed has recently heard from the member on a session.
     pub is_heard: bool,
+    /// Whether the member's sessions keep stalling, so that no grant arrives.
+    pub is_stalled: bool,
 }
 
 /// Some members: their number, and the first few addresses.

@@ -59,7 +59,7 @@ const showDetail = (problem, cluster) => {
 
 /** Returns the cause of a problem, or null if the node states none. */
 const showCause = ({ cause }) =>
-  (cause ? make('p', { className: 'cause' }, /^cause\b/.test(cause) ? null : 'Cause: ', userText(cause)) : null);
+  (cause ? make('p', { className: 'cause' }, /^cause\b/.test(cause) ? null : 'Likely cause: ', userText(cause)) : null);
 
 /** Turns each part between backticks into a `code` element. */
 const showCommands = (text) => escapeControls(text).split(/`([^`]+)`/).map((part, index) => (index % 2 ? make('code', {}, part) : part));

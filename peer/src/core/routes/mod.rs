@@ -143,7 +143,7 @@ impl Peer {
                 CandidacyRequest::Join { group, shards } => self.join_shard_group(id, group, shards),
                 CandidacyRequest::Taken(shards) => self.shard_groups.handle_taken(self.cx.now, id, &shards),
                 CandidacyRequest::Release(shards) => {
-                    self.shard_groups.release(&mut self.cx, id, &shards, false)
+                    self.shard_groups.release(&mut self.cx, id, &shards, false);
                 }
                 CandidacyRequest::ReleaseFailed(shards) => {
                     self.shard_groups.release(&mut self.cx, id, &shards, true);

@@ -17,7 +17,7 @@ const FAILURES_MIN: u32 = 3;
 /// An attempt that lasts this long ends the series. It exceeds the usual network timeouts of up to a minute.
 const ATTEMPT_MAX: Duration = Duration::from_secs(65);
 
-/// The shortest attempt that shows a recovery.
+/// The shortest time of work that shows a recovery.
 const RECOVERY_MIN: Duration = Duration::from_secs(10);
 
 /// How long the last failure explains work that has no holder. The seeds list such work for as long.
@@ -43,6 +43,8 @@ struct Series {
     first: Epoch,
     /// The length of the last failed attempt.
     length: Duration,
+    /// The length of the other attempts since then.
+    worked: Duration,
     /// The number of plain releases in a row by one member.
     releases: u32,
     holder: Option<MemberId>,
@@ -64,17 +66,14 @@ impl End {
     /// Returns the end that `event` shows, and the member of its cause.
     fn of(event: &HistoryEvent) -> (End, Option<MemberId>) {
         use MemberEvent::{Died, NoLease, Replaced};
-        use UpdateKind::{Failed, Released, ReleasedOnRequest};
+        use UpdateKind::{Failed, Released};
         let is_stated = event.claim.as_ref().is_some_and(|claim| claim.starts_with(Claims::WORK_FAILED));
         // A released shard stays without an owner only if the member declines it, which it does after failures.
         let is_declined = matches!(event.kind, EventKind::Shards { change: ShardsChange::Unowned, .. });
         match event.cause {
             EventCause::Member(member, Died(..) | Replaced | NoLease) => (End::Loss(member), Some(member)),
             EventCause::Update(member, Failed) => (End::Failure, Some(member)),
-            EventCause::Update(member, Released | ReleasedOnRequest(_)) if is_stated => {
-                (End::Failure, Some(member))
-            }
-            EventCause::Update(member, Released) if is_declined => (End::Failure, Some(member)),
+            EventCause::Update(member, Released) if is_stated || is_declined => (End::Failure, Some(member)),
             EventCause::Update(member, Released) => (End::Release(member), Some(member)),
             _ => (End::OnPurpose, None),
         }
@@ -86,7 +85,8 @@ impl Series {
     fn end(&mut self, end: End, moment: Moment) {
         let length = self.holder.map_or(Duration::ZERO, |_| moment.at.since(self.changed_at));
         let is_failure = matches!(end, End::Failure | End::Loss(_));
-        if length >= if is_failure { ATTEMPT_MAX } else { RECOVERY_MIN } {
+        self.worked = if is_failure { Duration::ZERO } else { self.worked.saturating_add(length) };
+        if length >= ATTEMPT_MAX || self.worked >= RECOVERY_MIN || matches!(end, End::Release(_)) {
             self.failures = 0;
         }
         self.releases = match end {
@@ -276,6 +276,17 @@ mod tests {
         assert_eq!(ten_times(6, released(member(0)), None).span('f'), None);
         assert_eq!(ten_times(6, released(member(0)), None).span('r'), Some((18, 107)));
         assert_eq!(ten_times(65, released(member(0)), None).span('r'), None);
+    }
+
+    #[test]
+    fn rare_failures_between_short_attempts_are_no_series() {
+        for finished in [released(member(0)), EventCause::Update(member(0), UpdateKind::Ended)] {
+            let mut run = Run::default();
+            for round in 0..50 {
+                run.wait(3).pass(if round % 5 == 0 { failed(member(0)) } else { finished }, None, member(0));
+            }
+            assert_eq!(run.span('f'), None, "{finished:?}");
+        }
     }
 
     #[test]

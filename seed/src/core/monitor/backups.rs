@@ -48,9 +48,13 @@ impl Backups {
 
     pub(crate) fn problem(&self, now: Timestamp) -> Option<Problem> {
         let (last, (end, period)) = (self.last()?, self.series()?);
-        // A job that runs only on weekdays pauses for three periods.
         let gaps = self.0.iter().zip(self.0.iter().skip(1)).map(|(earlier, later)| later.since(*earlier));
-        let usual = gaps.filter(|gap| *gap <= period * 7 / 2).fold(period, Duration::max);
+        let mut gaps: Vec<_> = gaps.collect();
+        gaps.sort_unstable();
+        // A pause that has recurred belongs to the schedule, as when three hosts save one after the other each night.
+        let period = gaps.iter().rev().nth(1).map_or(period, |gap| period.max(*gap));
+        // A job that runs only on weekdays pauses for three periods.
+        let usual = gaps.into_iter().filter(|gap| *gap <= period * 7 / 2).fold(period, Duration::max);
         let due = last.after(usual + period / 2);
         (now >= due && now.since(end) < period * PERIODS_LISTED).then(|| {
             let summary = format!("no backup has been saved since {last}");
@@ -92,6 +96,13 @@ mod tests {
     fn extra_backups_and_weekends_delay_the_problem() {
         assert_eq!(listed(&at_hours(&[0, 7, 24, 41, 48, 53])), Some((89, 287)));
         assert_eq!(listed(&at_hours(&[0, 72, 96, 120, 144, 168])), Some((252, 407)));
+    }
+
+    #[test]
+    fn nightly_burst_is_a_nightly_series() {
+        let minutes =
+            Vec::from_iter((0..3).flat_map(|night| [0, 10, 20].map(|minute| 1_440 * night + minute)));
+        assert_eq!(listed(&minutes), Some((84, 284)));
     }
 
     #[test]

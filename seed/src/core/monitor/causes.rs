@@ -110,7 +110,7 @@ impl Evidence<'_> {
         if let Some(member) = self.registry.at(address) {
             return self.of_member(member.id);
         }
-        let death = &self.registry.deaths().filter(|it| it.record.dead.address == address).last()?.record;
+        let death = &self.registry.deaths().rfind(|it| it.record.dead.address == address)?.record;
         self.of_end(
             death.dead,
             MemberEvent::Died(death.cause, Certainty::of(death.votes.iter().map(|it| it.finding))),
@@ -127,6 +127,8 @@ impl Evidence<'_> {
             "does not answer the seeds' probes; its process has ended or is paused, or its host is down or cut off".to_owned()
         } else if self.seeds.observations().any(|it| it.unstarted.contains(&member)) {
             "answers probes, but its download of the member list stalls; check the MTU and the packet loss of its link".to_owned()
+        } else if self.seeds.all.iter().any(|seed| seed.late_grant(member).is_some_and(|it| it.is_stalled)) {
+            "answers probes, but the seeds' messages to it stall; check the MTU and the packet loss of its link".to_owned()
         } else if !deaf.is_empty() {
             let seeds = listed(&deaf, 3);
             format!(

@@ -3,7 +3,6 @@
 //! Each seed sends the others a report of what only it knows, whenever that changes. Every seed can therefore compute the
 //! whole list, and an idle cluster sends nothing.
 
-mod admissions;
 mod attempts;
 mod backups;
 pub(crate) mod causes;
@@ -15,6 +14,7 @@ mod past;
 mod restarts;
 pub(crate) mod rules;
 pub(crate) mod seeds;
+mod stalls;
 
 use std::collections::BTreeMap;
 
@@ -37,12 +37,12 @@ const HOST_WARNINGS: [&warnings::Kind; 5] = [
 /// What this seed has observed, and what the others have reported.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Monitor {
-    pub(crate) admissions: admissions::Admissions,
     pub(crate) gaps: gaps::Gaps,
     pub(crate) joins: joins::FailingJoins,
     pub(crate) losses: losses::Losses,
     pub(crate) members: member_warnings::MemberWarnings,
     pub(crate) past: past::Past,
+    pub(crate) stalls: stalls::Stalls,
     /// The warning about its own host in the last report of each seed. It outlasts the connection, which it may have ended.
     pub(crate) host_warnings: BTreeMap<SeedId, String>,
     /// Since when some seed must not be stopped.

@@ -25,6 +25,8 @@ pub(crate) struct SeedState<'a> {
     pub(crate) report: Option<&'a SeedReport>,
     /// `None` if the seed is unavailable, or runs a release before 0.5.0. A seed that has not reported yet is not ready.
     pub(crate) observations: Option<Observations>,
+    /// The leaders that the report names as without a grant. A seed of 0.4.0 reports no other members.
+    pub(crate) ungranted_leaders: BTreeSet<MemberId>,
 }
 
 impl SeedState<'_> {
@@ -45,12 +47,19 @@ impl SeedState<'_> {
         self.observations.as_ref().is_none_or(|it| it.reaches.contains(&other))
     }
 
-    /// Returns whether the seed renews the lease of the holder `member`. If it has omitted holders, any may be among them.
-    fn renews(&self, member: MemberId) -> bool {
-        let is_late = |it: &Observations| it.omits_holders || it.late.contains_key(&member);
-        self.is_available
-            && self.has_lease_option() != Some(false)
-            && !self.observations.as_ref().is_some_and(is_late)
+    /// Returns the members whose lease the seed does not renew.
+    fn late(&self) -> impl Iterator<Item = &MemberId> {
+        self.observations.iter().flat_map(|it| it.late.keys()).chain(&self.ungranted_leaders)
+    }
+
+    /// Returns whether the seed renews the lease of every holder that is not [`late`](Self::late).
+    fn renews_others(&self) -> bool {
+        let omits_holders = self.observations.as_ref().is_some_and(|it| it.omits_holders);
+        self.is_available && self.has_lease_option() != Some(false) && !omits_holders
+    }
+
+    fn denies(&self, member: MemberId) -> bool {
+        self.late_grant(member).is_some_and(|it| it.has_ended) || self.has_lease_option() == Some(false)
     }
 }
 
@@ -61,7 +70,7 @@ pub(crate) struct Seeds<'a> {
     pub(crate) voter_sets: &'a [BTreeSet<SeedId>],
 }
 
-impl Seeds<'_> {
+impl<'a> Seeds<'a> {
     pub(crate) fn reports(&self) -> impl Iterator<Item = &SeedReport> {
         self.all.iter().filter_map(|seed| seed.report)
     }
@@ -74,17 +83,23 @@ impl Seeds<'_> {
         self.all.iter().any(|seed| seed.has_lease_option() == Some(true))
     }
 
-    /// Returns whether at least half of the voters that report have no grant for `member`. A silent seed may still grant.
+    /// Returns whether at least half of the voters that report have no grant for `member`.
     pub(crate) fn lacks_lease(&self, member: MemberId) -> bool {
         let reporting = || self.all.iter().filter(|seed| seed.is_voter && seed.report.is_some());
-        let denies = |seed: &&SeedState<'_>| {
-            seed.has_lease_option() == Some(false) || seed.late_grant(member).is_some_and(|it| it.has_ended)
+        2 * reporting().filter(|seed| seed.denies(member)).count() >= reporting().count().max(1)
+            && self.are_leases_on()
+    }
+
+    /// Returns whether `member` may have a lease, if the seeds without a report grant it.
+    pub(crate) fn may_have_lease(&self, member: MemberId) -> bool {
+        let granting = |set: &BTreeSet<SeedId>| {
+            self.all.iter().filter(|it| set.contains(&it.id) && !it.denies(member)).count()
         };
-        self.are_leases_on() && 2 * reporting().filter(denies).count() >= reporting().count().max(1)
+        self.voter_sets.iter().all(|set| granting(set) >= majority(set.len())) || !self.are_leases_on()
     }
 
     /// Returns whether the seeds other than `stopped` that pass `test` are a majority of each set of voters.
-    fn is_majority_without(&self, stopped: SeedId, test: impl Fn(&SeedState<'_>) -> bool) -> bool {
+    fn is_majority_without(&self, stopped: SeedId, test: impl Fn(&SeedState<'a>) -> bool) -> bool {
         let passing: BTreeSet<_> =
             self.all.iter().filter(|it| it.id != stopped && test(it)).map(|it| it.id).collect();
         self.voter_sets.iter().all(|set| set.intersection(&passing).count() >= majority(set.len()))
@@ -118,7 +133,12 @@ impl Seeds<'_> {
         if !self.is_majority_without(seed, |it| it.is_available && it.has_lease_option() != Some(false)) {
             return Some(with_work("too few other seeds grant leases".to_owned(), &|_| true));
         }
-        let would_lose = |member| !self.is_majority_without(seed, |it| it.renews(member));
+        let late: BTreeSet<&MemberId> = self.all.iter().flat_map(SeedState::late).collect();
+        let others_lose = !self.is_majority_without(seed, SeedState::renews_others);
+        let would_lose = |member: MemberId| {
+            let renews = |it: &SeedState<'_>| it.renews_others() && it.late().all(|late| *late != member);
+            others_lose || late.contains(&member) && !self.is_majority_without(seed, renews)
+        };
         let losers: Vec<_> = holders.keys().filter(|it| would_lose(**it)).map(|it| it.address).collect();
         let text = || format!("too few other seeds renew the lease of {}", listed(&losers, 3));
         (!losers.is_empty()).then(|| with_work(text(), &would_lose))
@@ -161,6 +181,7 @@ mod tests {
             is_available: true,
             report: Some(&report),
             observations: Some(it),
+            ungranted_leaders: BTreeSet::new(),
         };
         let seeds = Seeds { all: (0..).zip(observations).map(state).collect(), voter_sets: &voters };
         let holders = [(leader(), ["election cron".to_owned()].into())].into();
@@ -179,8 +200,33 @@ mod tests {
     }
 
     #[test]
+    fn older_and_silent_seeds_count_as_far_as_they_report() {
+        let voters = [BTreeSet::from([0, 1, 2].map(SeedId))];
+        let report =
+            SeedReport { settings: [(LEASE.to_owned(), "10s".to_owned())].into(), ..SeedReport::default() };
+        let older = |id| SeedState {
+            id: SeedId(id),
+            name: "seed",
+            is_voter: true,
+            is_available: true,
+            report: Some(&report),
+            observations: None,
+            ungranted_leaders: (id == 1).then(leader).into_iter().collect(),
+        };
+        let mut seeds = Seeds { all: (0..3).map(older).collect(), voter_sets: &voters };
+        let holders = [(leader(), BTreeSet::new())].into();
+        assert_eq!([0, 1, 2].map(|id| seeds.obstacle(SeedId(id), &holders).is_none()), [false, true, false]);
+        let late = [(leader(), LateGrant { has_ended: true, is_heard: false, is_stalled: false })].into();
+        seeds.all[1].observations = Some(Observations { late, ..Observations::default() });
+        seeds.all[2].report = None;
+        assert!(seeds.lacks_lease(leader()) && seeds.may_have_lease(leader()));
+    }
+
+    #[test]
     fn lease_needs_seeds_that_renew_it() {
-        let late = |has_ended| BTreeMap::from([(leader(), LateGrant { has_ended, is_heard: false })]);
+        let late = |has_ended| {
+            BTreeMap::from([(leader(), LateGrant { has_ended, is_heard: false, is_stalled: false })])
+        };
         let text = "too few other seeds renew the lease of 10.0.0.7:1; that would stop election cron";
         let obstacles = vec![Some(text.to_owned()), Some(text.to_owned()), None];
         assert_eq!(judge("10s", |seeds| seeds[2].late = late(true)), (obstacles, false));

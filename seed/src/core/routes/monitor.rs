@@ -1,5 +1,6 @@
 //! Routes for the evidence behind the list of problems: this seed's report, the other seeds' reports, and the members' warnings.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coterie_common::wire::codec::encoded_size;
@@ -7,7 +8,7 @@ use coterie_common::wire::message::{
     LateGrant, MeshMessage, MonitorMessage, Observations, Outages, ProblemList, ProblemMessage, SeedId,
     SeedReport, SessionMessage,
 };
-use coterie_common::{Feature, Instant, Member, Role, Wire};
+use coterie_common::{Epoch, Feature, Instant, Member, MemberId, Role, Wire};
 
 use crate::core::effect::SessionId;
 use crate::core::monitor::Gap;
@@ -157,10 +158,18 @@ impl Seed {
         report
     }
 
-    /// Records that the member on a session has a view.
-    pub(super) fn note_started(&mut self, id: SessionId) {
+    /// Records that `member` has opened a session, if it will confirm that session with the digest of its view.
+    pub(super) fn note_open(&mut self, id: SessionId, member: MemberId, epoch: Epoch) {
+        let is_native = self.registry.member(member).is_some_and(|it| it.wire == Wire::Native);
+        if is_native && self.sessions.version(id).supports(Feature::ViewDigests) {
+            self.monitor.stalls.record_request(self.cx.now, member, Some(epoch));
+        }
+    }
+
+    /// Records that the member on a session has shown its view.
+    pub(super) fn note_view(&mut self, id: SessionId) {
         if let Some(member) = self.sessions.member_on(id) {
-            self.monitor.admissions.handle_started(member);
+            self.monitor.stalls.handle_view(member);
         }
     }
 
@@ -177,17 +186,22 @@ impl Seed {
 
     fn observations(&mut self) -> Observations {
         let (now, lease) = (self.cx.now, self.lease());
-        let is_late =
-            |member: &&Member| self.can_grant_to(member) && self.voter.leases.is_late(now, member.id, lease);
-        let late: Vec<&Member> =
-            self.registry.members().map(|it| &**it).filter(|it| !lease.is_zero() && is_late(it)).collect();
+        let stalls = &self.monitor.stalls;
+        let is_late = |member| self.voter.leases.is_late(now, member, lease) || stalls.is_stalled(member);
+        let wanting =
+            self.registry.members().map(|it| &**it).filter(|it| !lease.is_zero() && self.can_grant_to(it));
+        // Every seed knows the marked members, and a lost zone would fill the report.
+        let marked: BTreeSet<MemberId> = self.registry.marks().unreachable().collect();
+        let late: Vec<&Member> = wanting.filter(|it| is_late(it.id) && !marked.contains(&it.id)).collect();
         let holders = if late.is_empty() { Holders::new() } else { self.holders(&self.shard_groups()) };
         let (holders, others): (Vec<_>, Vec<_>) =
             late.into_iter().partition(|it| holders.contains_key(&it.id));
         let state = |member: &Member| {
-            let has_ended = self.voter.leases.time_without_grant(now, member.id) >= lease + ENDED_AFTER;
+            let is_stalled = stalls.is_stalled(member.id);
+            let has_ended =
+                is_stalled || self.voter.leases.time_without_grant(now, member.id) >= lease + ENDED_AFTER;
             let is_heard = self.sessions.last_frame_at(member.id).is_some_and(|at| now.since(at) < lease / 2);
-            (member.id, LateGrant { has_ended, is_heard })
+            (member.id, LateGrant { has_ended, is_heard, is_stalled })
         };
         // The log does not say which JSON members want a lease.
         let wants_lease = |it: &&Member| it.wire == Wire::Native || self.voter.leases.has_ever_granted(it.id);
@@ -201,7 +215,7 @@ impl Seed {
             is_steady: self.is_steady(),
             late,
             omits_holders,
-            unstarted: self.monitor.admissions.poll(now, |member| self.registry.member(member).is_some()),
+            unstarted: self.monitor.stalls.poll(now, |member| self.registry.member(member).is_some()),
             lost_at: self.lost_services.times(),
             ..Observations::default()
         }

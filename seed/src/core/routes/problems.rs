@@ -71,6 +71,7 @@ impl Seed {
         let outside = (!self.registry.seeds().contains_key(&me)).then_some((me, own_name));
         let named =
             self.registry.seeds().iter().map(|(id, record)| (*id, record.address.as_str())).chain(outside);
+        let leader_of = |election: &String| Some(self.registry.campaigns().get(election)?.first()?.member);
         let all = named.map(|(id, name)| {
             let is_reporting = others.contains(&id);
             let report =
@@ -81,6 +82,11 @@ impl Seed {
                 is_voter: self.registry.is_voter(id),
                 is_available: self.leadership.is_available(self.cx.now, &self.registry, id),
                 report,
+                ungranted_leaders: report
+                    .iter()
+                    .flat_map(|it| &it.leaders_without_grant)
+                    .filter_map(leader_of)
+                    .collect(),
                 observations: report
                     .map_or_else(|| is_reporting.then(Observations::default), SeedReport::observations),
             }
@@ -109,11 +115,10 @@ impl Seed {
         let unreachable: BTreeSet<MemberId> = self.registry.marks().unreachable().collect();
         let works = |member: MemberId| !unreachable.contains(&member) && !seeds.lacks_lease(member);
         let mut holders = self.holders(groups);
-        holders.retain(|member, _| works(*member));
-        let obstacle = |seed: &SeedState<'_>| match is_confirmed {
-            true => seeds.obstacle(seed.id, &holders),
-            false => Some("the answering seed has no quorum or no leader".to_owned()),
-        };
+        holders.retain(|member, _| !unreachable.contains(member) && seeds.may_have_lease(*member));
+        let unconfirmed =
+            || (!is_confirmed).then(|| "the answering seed has no quorum or no leader".to_owned());
+        let obstacle = |seed: &SeedState<'_>| unconfirmed().or_else(|| seeds.obstacle(seed.id, &holders));
         let idle_shards = groups.iter().filter(|_| is_confirmed).filter_map(|group| {
             let mut idle = IdleShards::default();
             let owners =
@@ -123,7 +128,7 @@ impl Seed {
                 idle.owners.add(owner.id.member.address);
             }
             let failing = past.groups.get(&group.name).into_iter().flat_map(|work| work.failing(now));
-            for (shard, _) in failing.filter(|(_, owner)| holders.contains_key(owner)) {
+            for (shard, _) in failing.filter(|(_, owner)| works(*owner)) {
                 idle.failing += 1;
                 idle.first_failing.extend((idle.first_failing.len() < Affected::NAMES_MAX).then_some(shard));
             }

@@ -129,7 +129,7 @@ impl Seed {
             SessionMessage::HealthScore(score) => self.sessions.set_health_score(id, score),
             SessionMessage::Upgrade(target) => self.handle_upgrade(id, target),
             SessionMessage::ViewDigest(digest) => {
-                self.note_started(id);
+                self.note_view(id);
                 self.sessions.set_digest(id, digest);
             }
             SessionMessage::ReportsRequest => self.handle_reports_request(id),
@@ -224,6 +224,7 @@ impl Seed {
 
     fn handle_open(&mut self, id: SessionId, member: MemberId, run_id: RunId, epoch: Epoch) {
         if self.sessions.check_open(&mut self.cx, &self.registry, id, member, run_id) {
+            self.note_open(id, member, epoch);
             self.announce_marks(id, Some(member), epoch);
             self.sessions.handle_open(&mut self.cx, &self.registry, &self.presence, id, member, epoch);
             self.grant_for_last_ping(id);
@@ -279,7 +280,6 @@ impl Seed {
     }
 
     fn handle_links(&mut self, id: SessionId, links: Links) {
-        self.note_started(id);
         let fits = links.to.len() <= LINKS_MAX;
         let member = self.sessions.member_on(id).filter(|_| fits);
         let taken = member.is_some_and(|m| self.presence.handle_link_report(&self.registry, m, links));
@@ -389,7 +389,7 @@ impl Seed {
             self.announce_scope(*id, *member);
             // A JSON member registers again on each session.
             if self.registry.member(*member).is_some_and(|it| it.wire == Wire::Native) {
-                self.monitor.admissions.record_answer(self.cx.now, *member);
+                self.monitor.stalls.record_request(self.cx.now, *member, None);
             }
         }
         self.sessions.send_admissions(&mut self.cx, &self.registry, &self.presence, &admitted);

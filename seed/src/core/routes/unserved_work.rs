@@ -10,7 +10,9 @@ use crate::core::entry::Body;
 impl Seed {
     /// Returns the outages that the catalog and the leaders do not show.
     pub fn outages(&mut self) -> Outages {
-        let lacks_grant = |member| !self.lease().is_zero() && !self.has_granted(member);
+        let lacks_grant = |member| {
+            !self.lease().is_zero() && (!self.has_granted(member) || self.monitor.stalls.is_stalled(member))
+        };
         let queues = self.registry.campaigns().iter();
         let blocked =
             queues.filter(|(_, queue)| queue.first().is_some_and(|first| lacks_grant(first.member)));
