@@ -10,12 +10,8 @@ use coterie_common::history::SeedOutage;
 use coterie_common::wire::message::{Affected, Problem, SeedReport};
 use coterie_common::{Address, Epoch, MemberId, Tags, Timestamp, format_tags, majority};
 
-use super::seeds::{NOT_TOLERANT, SeedState};
+use super::seeds::{LEASE, NO_LEASE, NOT_TOLERANT, SeedState};
 use crate::core::registry::{InstanceCounts, Registry};
-
-/// The setting of the lease, and its value on a seed that grants none.
-pub(crate) const LEASE: &str = "--lease";
-pub(crate) const NO_LEASE: &str = "none";
 
 /// This many deaths, each within the given time of the next, count as one loss. Two do if they were the last with a tag.
 const DEATHS_MIN: usize = 3;

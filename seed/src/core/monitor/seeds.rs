@@ -7,7 +7,9 @@ use coterie_common::health::wording::{counted, listed};
 use coterie_common::wire::message::{LateGrant, Observations, SeedId, SeedReport};
 use coterie_common::{MemberId, majority};
 
-use super::rules::{LEASE, NO_LEASE};
+/// The setting of the lease, and its value on a seed that grants none.
+pub(crate) const LEASE: &str = "--lease";
+pub(crate) const NO_LEASE: &str = "none";
 
 /// The number of elections and groups that an answer names.
 const NAMED_WORK_MAX: usize = 8;

@@ -12,8 +12,7 @@ use coterie_common::{Epoch, Feature, Instant, Member, MemberId, Role, Wire};
 
 use crate::core::effect::SessionId;
 use crate::core::monitor::Gap;
-use crate::core::monitor::rules::{LEASE, NO_LEASE};
-use crate::core::monitor::seeds::Holders;
+use crate::core::monitor::seeds::{Holders, LEASE, NO_LEASE};
 use crate::core::{Counter, Seed};
 
 /// The interval between two computations of the list, and what each member or instance adds to it. That is about 200

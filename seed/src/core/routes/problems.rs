@@ -12,8 +12,8 @@ use coterie_common::{Catalog, MemberId};
 
 use crate::core::Seed;
 use crate::core::monitor::causes::Evidence;
-use crate::core::monitor::rules::{self, LEASE, NO_LEASE};
-use crate::core::monitor::seeds::{self, Holders, SeedState, Seeds};
+use crate::core::monitor::rules;
+use crate::core::monitor::seeds::{self, Holders, LEASE, NO_LEASE, SeedState, Seeds};
 
 /// How long a late report or grant must keep a seed from being stopped before that is a problem. Each start has such a moment.
 const INTOLERANT_AFTER: Duration = Duration::from_secs(5);

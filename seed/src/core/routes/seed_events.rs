@@ -12,7 +12,7 @@ use crate::core::Seed;
 use crate::core::entry::Body;
 use crate::core::forwarding::Caller;
 use crate::core::monitor::Gap;
-use crate::core::monitor::rules::{LEASE, NO_LEASE};
+use crate::core::monitor::seeds::{LEASE, NO_LEASE};
 use crate::core::request::RequestId;
 
 impl Seed {
