@@ -42,7 +42,9 @@ pub(crate) async fn can_stop(seed: AnySeed, name: String) -> Result<(), Failure>
             }
             return print(&format!("{name} can be stopped")).map(drop);
         };
-        if clock.now().since(Instant::START) >= REPEAT_FOR {
+        // The client has already tried every seed, and a refused credential stays refused.
+        let has_no_seed = list.problems.iter().any(|it| it.kind == kinds::NO_SEED.name);
+        if has_no_seed || clock.now().since(Instant::START) >= REPEAT_FOR {
             return Err(Failure::running(format!("do not stop {name}: {obstacle}")));
         }
         sleep(REPEAT_AFTER).await;

@@ -338,7 +338,7 @@ pub enum Command {
     /// The seeds answer from their present connections, and from the leases that they renew for the leaders and the shard
     /// owners. The exit status is 0 if the seed can be stopped. It is 1 if it cannot, and the message names the work that
     /// would stop. A cluster of one or two seeds can spare none. The answer reserves nothing, so stop one seed at a time.
-    #[command(after_help = "Example:\n  until coterie seed-can-stop 127.0.0.1:5013; do sleep 1; done")]
+    #[command(after_help = "Example:\n  coterie seed-can-stop 127.0.0.1:5013")]
     SeedCanStop {
         /// Address of the seed, as in the seed list
         #[arg(value_name = "IP:PORT", value_parser = canonical)]

@@ -92,7 +92,7 @@ fn invalid_token_is_reported_and_locks_no_member_out() {
     fs::write(token_file(&cluster), "not a token").unwrap();
     wait_for_warning(&cluster, "the token file is unusable, so this peer keeps its last token");
     let foreign = Token::signed(&SecretKey::from_bytes([9; 32]), 1, tomorrow(), 1);
-    write_token(&token_file(&cluster), &foreign).unwrap();
+    fs::write(token_file(&cluster), foreign.to_string()).unwrap();
     wait_for_warning(&cluster, &format!("{} in the token file: the token was not signed", foreign.id()));
     let expired = renew(&cluster, Timestamp::from_micros(1));
     wait_for_warning(&cluster, &format!("{} in the token file: the token expired at", expired.id()));

@@ -59,6 +59,7 @@ const REPORTS: &[Case] = &[
     ("reach", reports::reach),
     ("rtt", reports::rtt),
     ("doctor", reports::doctor),
+    ("seed-can-stop", reports::can_stop),
     ("tokens --format text", reports::tokens_text),
     ("tokens --format json", reports::tokens_json),
 ];

@@ -270,3 +270,9 @@ pub(super) fn doctor(fixture: &mut Fixture, name: &str) {
         fixture.seed_names().iter().all(|seed| is_fine(text, seed))
     });
 }
+
+pub(super) fn can_stop(fixture: &mut Fixture, name: &str) {
+    for seed in fixture.seed_names() {
+        assert_eq!(fixture.wait_for_success(&format!("{name} {seed}")), format!("{seed} can be stopped\n"));
+    }
+}

@@ -73,6 +73,7 @@ const COMMANDS: &[(&str, &str, Right, Option<&str>)] = &[
     ("reach", "", Read, Some("nodes")),
     ("rtt", "TEAM 127.0.0.1:1", Read, Some("is not a member;")),
     ("doctor", "", Read, Some(" answers")),
+    ("seed-can-stop", "127.0.0.1:1", Read, Some("is not a seed of")),
     ("send", "hello", Broadcast, None),
     ("peer", "FREE --log-file peer.log -- sh wait.sh", Join, None),
     ("lead", "job --log-file none -- true", Join, None),
