@@ -147,6 +147,8 @@ fn seed_without_a_lease_removes_the_fault_tolerance() {
     wait_for(&cluster, 0, "no_fault_tolerance", "a quorum needs 2 of 3");
     let next_step = wait_for(&cluster, 0, "election_blocked", "")["next_step"].to_string();
     assert!(next_step.contains("the seeds' outage"), "{next_step}");
+    let cause = wait_for(&cluster, 0, "election_blocked", "")["cause"].to_string();
+    assert!(cause.contains("--lease is missing on"), "{cause}");
     let verdict = coterie(&cluster, &["doctor"]).1;
     assert!(verdict.contains("more; also ") && verdict.contains(" warnings\n"), "{verdict}");
 

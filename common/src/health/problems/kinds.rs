@@ -71,8 +71,8 @@ kinds! {
         name: "election_blocked",
         severity: Outage,
         subject: "election",
-        next_step: "`coterie explain --election NAME` shows the last leader. Check its process and its \
-                    connections to the seeds, or start a candidate.",
+        next_step: "`coterie explain --election NAME` shows the last leader. Check its errors, its process \
+                    and its connections to the seeds, or start a candidate.",
     }
 
     /// A shard has no owner or keeps failing, an owner is unreachable or has no lease, or a release hangs.

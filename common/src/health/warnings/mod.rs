@@ -51,9 +51,9 @@ kinds! {
         nodes: Nodes::Seeds,
         detail: Detail::Public,
         meaning: "There is no quorum or no leader, the other seeds answer too late, or this seed is behind.",
-        remedy: "Start or reconnect the seeds that the detail names. On a slow network, [raise the failure \
-                 timeout](../operate/tuning.md). If directories are lost, see \
-                 [Recovery](../operate/recovery.md).",
+        remedy: "Start or reconnect the seeds that the detail names. If this seed is behind, check its disk and \
+                 the MTU of its links. On a slow network, [raise the failure timeout](../operate/tuning.md). If \
+                 directories are lost, see [Recovery](../operate/recovery.md).",
     }
 
     SEED_NOT_CONNECTED {

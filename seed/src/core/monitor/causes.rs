@@ -38,8 +38,21 @@ fn join(hints: impl IntoIterator<Item = Option<String>>) -> Option<String> {
 }
 
 impl Evidence<'_> {
-    /// Adds the hint to `problem`, unless its description already states the cause.
-    pub(crate) fn explain(&self, problem: &mut Problem) {
+    /// Adds a hint to each of `problems` whose description does not state the cause.
+    pub(crate) fn explain_all(&self, problems: &mut [Problem]) {
+        // Without leases every program fails, so the last one to do so is not the cause.
+        let no_leases =
+            problems.iter().find(|it| it.kind == kinds::NO_LEASES.name).map(|it| it.detail.clone());
+        let of_work = [kinds::ELECTION_BLOCKED.name, kinds::SHARDS_BLOCKED.name];
+        for problem in problems {
+            match &no_leases {
+                Some(cause) if of_work.contains(&problem.kind.as_str()) => problem.explain(Some(cause)),
+                _ => self.explain(problem),
+            }
+        }
+    }
+
+    fn explain(&self, problem: &mut Problem) {
         let is = |kinds: &[&kinds::Kind]| kinds.iter().any(|kind| problem.kind == kind.name);
         let (name, past) = (problem.key.as_str(), &self.monitor.past);
         let members = || problem.names.iter().filter_map(|name| name.parse::<Address>().ok());
@@ -81,8 +94,9 @@ impl Evidence<'_> {
                 }
                 (EventCause::Member(_, end), _) => self.of_end(*member, *end),
                 (_, claim) => {
+                    let claim = claim.filter(|it| *it != Claims::WORK_FAILED);
                     let claim = claim.map(|it| format!(" ({it})")).unwrap_or_default();
-                    Some(format!("the program on {name} has failed{claim}; read its errors"))
+                    Some(format!("the program on {name} was the last to fail{claim}; read its errors"))
                 }
             }
         })
@@ -168,7 +182,7 @@ impl Evidence<'_> {
         (!own.is_empty()).then(|| format!("has warned: {}", listed(&own, DESCRIBED_MAX)))
     }
 
-    /// Describes a seed that does not answer, lacks a link or has a warning about its own host.
+    /// Describes a seed that lacks a link, is not ready, or has a warning about its own host.
     fn of_seed(&self, seed: &SeedState<'_>) -> Option<String> {
         let name = seed.name;
         let observers = || {
@@ -182,10 +196,16 @@ impl Evidence<'_> {
         if let Some(warning) = self.monitor.host_warnings.get(&seed.id) {
             Some(format!("seed {name} has warned: {warning}"))
         } else if cut.is_empty() {
-            None
+            let is_unready = seed.report.is_some() && !seed.is_ready();
+            is_unready.then(|| {
+                format!(
+                    "seed {name} is connected but not ready; unless it has just started, check its disk, \
+                     and the MTU and the packet loss of its links"
+                )
+            })
         } else if linked.is_empty() {
             Some(format!(
-                "seed {name} does not answer {}; its process or its host is down, paused or cut off",
+                "seed {name} has no link to {}; its process or its host is down, paused or cut off",
                 names(&cut)
             ))
         } else {

@@ -41,7 +41,7 @@ impl SeedState<'_> {
         self.observations.as_ref()?.late.get(&member).copied()
     }
 
-    fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.is_available && self.observations.as_ref().is_none_or(|it| it.is_ready)
     }
 

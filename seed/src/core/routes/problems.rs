@@ -51,14 +51,14 @@ impl Seed {
         }
         let intolerance = seeds::of_stops(&verdicts.stops).filter(|_| is_confirmed);
         let since = intolerance.as_ref().map(|_| self.monitor.intolerant_since.unwrap_or(self.cx.now));
-        let covering = [kinds::NO_FAULT_TOLERANCE.name, kinds::SINGLE_SEED.name];
+        let covering = [kinds::NO_FAULT_TOLERANCE.name, kinds::SINGLE_SEED.name, kinds::NO_LEASES.name];
         let is_covered = problems.iter().any(|it| covering.contains(&it.kind.as_str()));
         let has_lasted = since.is_some_and(|since| self.cx.now.since(since) >= INTOLERANT_AFTER);
         problems.extend(intolerance.filter(|_| has_lasted && !is_covered));
         let mut list = ProblemList::new(Some(status.seed.clone()), problems);
         let evidence =
             Evidence { registry: &self.registry, monitor: &self.monitor, seeds: &seeds, groups: &groups };
-        list.problems.iter_mut().for_each(|problem| evidence.explain(problem));
+        evidence.explain_all(&mut list.problems);
         list.set_verdicts(&verdicts);
         self.monitor.intolerant_since = since;
         self.monitor.add_starts(&mut list, now);
