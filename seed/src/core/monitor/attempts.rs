@@ -41,9 +41,9 @@ struct Series {
     failures: u32,
     /// The entry of the first failure.
     first: Epoch,
-    /// The length of the last failed attempt.
+    /// The length of the longest failed attempt.
     length: Duration,
-    /// The length of the other attempts since then.
+    /// The length of the attempts since the last failure.
     worked: Duration,
     /// The number of plain releases in a row by one member.
     releases: u32,
@@ -101,11 +101,11 @@ impl Series {
         if is_failure && self.failures == 0 {
             (self.failures, self.first, self.length) = (1, moment.epoch, length);
         } else if is_failure && !is_old {
-            (self.failures, self.length) = (self.failures.saturating_add(1), length);
+            (self.failures, self.length) = (self.failures.saturating_add(1), length.max(self.length));
         }
     }
 
-    /// Returns the holder while its attempt has not lasted twice as long as the last failed one.
+    /// Returns the holder while its attempt has not lasted twice as long as the longest failed one.
     fn failing_holder(&self, now: Timestamp) -> Option<MemberId> {
         let has_recovered = now.since(self.changed_at) >= (2 * self.length).clamp(RECOVERY_MIN, ATTEMPT_MAX);
         self.holder.filter(|_| self.failures >= FAILURES_MIN && !has_recovered)
@@ -269,6 +269,15 @@ mod tests {
             let mut stated = ten_times(seconds, released(member(0)), Some(Claims::WORK_FAILED));
             assert_eq!(stated.span('f'), expected, "{seconds} s");
         }
+    }
+
+    #[test]
+    fn attempts_of_different_lengths_are_one_steady_period() {
+        let mut run = Run::default();
+        for seconds in [15, 15, 6].repeat(3) {
+            run.wait(seconds).pass(failed(member(0)), None, member(0));
+        }
+        assert_eq!(run.span('f'), Some((36, 102)));
     }
 
     #[test]
