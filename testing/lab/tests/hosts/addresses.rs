@@ -212,7 +212,7 @@ pub(crate) fn auto_prefers_a_stable_address() {
 
 /// Each host forwards its outer address in 10.8.0.0/24 to its own, and has no route to that address.
 pub(crate) fn nodes_behind_nat_reach_themselves() {
-    let [mut first, mut second] = [(); 2].map(|()| Host::new(&[], "10.8.0.1:5011\n"));
+    let [mut first, mut second] = [(); 2].map(|()| Host::new(&[], "10.8.0.1,5011\n"));
     first.connect(&second);
     for (host, own, other) in [(&first, 1, 2), (&second, 2, 1)] {
         host.sh(&format!(
@@ -235,10 +235,10 @@ pub(crate) fn nodes_behind_nat_reach_themselves() {
     second.wait_for("peer", " JOINED ");
     assert!(first.sh(r#""$0" backup save nightly"#).contains("was saved"));
     assert!(first.sh(r#""$0" top"#).contains("1 of 1 seeds answer"));
-    assert!(first.sh(r#""$0" tokens"#).contains("join"));
+    assert!(first.sh(r#""$0" tokens"#).contains(" unscoped "));
     assert!(second.sh(r#""$0" drain 10.8.0.2:6001"#).contains("is draining"));
     let seeds = first.sh(r#"bash -c 'exec 3<>/dev/tcp/127.0.0.1/8080; printf "GET /v1/seeds HTTP/1.0\r\nHost: localhost\r\n\r\n" >&3; cat <&3'"#);
-    assert!(seeds.contains(" 200 OK") && !seeds.contains("unreachable"), "{seeds}");
+    assert!(seeds.contains(" 200 OK") && seeds.contains(r#""error":null"#), "{seeds}");
     first.sh(&format!(r#""$0" revoke --token {to}/token"#));
 }
 
