@@ -52,11 +52,16 @@ fn problems(at: SocketAddr) -> Result<Vec<Value>, String> {
     Ok(list["problems"].as_array().unwrap().iter().filter(|it| it["severity"] != "note").cloned().collect())
 }
 
+/// The outages hit the same members again and again, so the warning about that is true, and lasts for minutes.
 fn wait_until_clear(cluster: &mut Cluster<'_>, observer: &mut Observer) {
     wait_for_convergence(cluster, observer);
     for seed in &cluster.seeds {
         wait_for("an empty list", || {
-            problems(cluster.http_address(*seed))?.first().map_or(Ok(()), |it| Err(it.to_string()))
+            let listed = problems(cluster.http_address(*seed))?;
+            listed
+                .iter()
+                .find(|it| it["kind"] != "member_restarting")
+                .map_or(Ok(()), |it| Err(it.to_string()))
         });
     }
 }
