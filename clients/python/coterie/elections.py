@@ -154,8 +154,8 @@ class Elections:
         campaign.loss = campaign.loss or reason
         if campaign.leader is not None:
             claim = "its lease has run out" if campaign.loss == "lease_lapsed" else campaign.claim
-            if claim is not None and len(self._claims) < CAMPAIGNS_MAX:
-                self._claims[campaign.election] = claim
+            if claim is not None:
+                self._set_claim(campaign.election, claim)
             self.pauses.on_stopped(campaign.election, time.monotonic() - campaign.elected_at)
             _log.info("%s no longer leads %s: %s", campaign.leader.id.address, campaign.election, campaign.loss)
 
@@ -167,6 +167,10 @@ class Elections:
         """Sends the set again, because the seeds may lack a part of it. Campaigns that they have keep their places."""
         self._change_set()
         self._resubmitted = self._sequence
+
+    def _set_claim(self, election: str, claim: str) -> None:
+        if len(self._claims) < CAMPAIGNS_MAX or election in self._claims:
+            self._claims[election] = claim
 
     def _submitted(self) -> list[Campaign]:
         return [campaign for campaign in self.campaigns if campaign.number is not None]
@@ -258,7 +262,10 @@ class Elections:
             return self.interrupt("removed")
         if needs_lease and not self.lost.has_lease:
             # A campaign that is first and cannot lead would hold up the whole election.
-            if any(self._won(campaign, own) for campaign in self.campaigns):
+            if first := [campaign for campaign in self.campaigns if self._won(campaign, own)]:
+                for campaign in first:
+                    # The interruption replaces this claim if the campaign has led.
+                    self._set_claim(campaign.election, "it has no lease yet")
                 self.interrupt("lease_lapsed")
             return
         for campaign in self.campaigns:

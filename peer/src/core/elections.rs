@@ -473,7 +473,13 @@ impl Elections {
         }
         if self.lacks_lease(has_lease) {
             // A campaign that is first and cannot lead would hold up the whole election.
-            if self.campaigns.values().any(|campaign| token_of(campaign).is_some()) {
+            let mut is_first = false;
+            for campaign in self.campaigns.values().filter(|campaign| token_of(campaign).is_some()) {
+                // The interruption replaces this claim if the campaign has led.
+                self.claims.set(&campaign.election, Claims::NO_LEASE_YET);
+                is_first = true;
+            }
+            if is_first {
                 self.interrupt(cx, LossReason::LeaseLapsed);
             }
             return;

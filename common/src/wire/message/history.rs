@@ -313,6 +313,9 @@ impl Claims {
     /// The claim of a leader whose lease has ended.
     pub const LEASE_LAPSED: &str = "its lease has run out";
 
+    /// The claim of a candidate that the seeds have named before it had a lease. Its work has not started.
+    pub const NO_LEASE_YET: &str = "it has no lease yet";
+
     /// The claim of a member that gives up a shard or a leadership after the report of a failure.
     pub const WORK_FAILED: &str = "its work has failed";
 

@@ -71,6 +71,8 @@ impl End {
         // A released shard stays without an owner only if the member declines it, which it does after failures.
         let is_declined = matches!(event.kind, EventKind::Shards { change: ShardsChange::Unowned, .. });
         match event.cause {
+            // In a new cluster, each candidate may be named once before its first lease arrives.
+            _ if event.claim.as_deref() == Some(Claims::NO_LEASE_YET) => (End::OnPurpose, None),
             EventCause::Member(member, Died(..) | Replaced | NoLease) => (End::Loss(member), Some(member)),
             EventCause::Update(member, Failed) => (End::Failure, Some(member)),
             EventCause::Update(member, Released) if is_stated || is_declined => (End::Failure, Some(member)),
@@ -278,6 +280,12 @@ mod tests {
             run.wait(seconds).pass(failed(member(0)), None, member(0));
         }
         assert_eq!(run.span('f'), Some((36, 102)));
+    }
+
+    #[test]
+    fn candidates_without_their_first_lease_have_not_failed() {
+        assert_eq!(ten_times(1, failed(member(0)), Some(Claims::NO_LEASE_YET)).span('f'), None);
+        assert!(ten_times(1, failed(member(0)), Some(Claims::LEASE_LAPSED)).span('f').is_some());
     }
 
     #[test]
