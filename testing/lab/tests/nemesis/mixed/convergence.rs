@@ -14,20 +14,29 @@ use super::cluster::{Cluster, DNS_PORT, Kind, MEMBER_HOSTS, SERVICE_PORT, member
 use super::observer::{Observer, State, get_json, read_state};
 use super::record::Act;
 
-/// The time limit of every wait. The slowest is for a member whose rejoin delay has grown.
+/// The usual time limit of a wait. The slowest is for a member whose rejoin delay has grown.
 const WAIT_TIME_MAX: Duration = Duration::from_secs(60);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// Repeats `attempt` until it succeeds. Panics with its last error after [`WAIT_TIME_MAX`].
-pub(super) fn wait_for<T>(description: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = time_including_suspend() + WAIT_TIME_MAX;
+pub(super) fn wait_for<T>(description: &str, attempt: impl FnMut() -> Result<T, String>) -> T {
+    wait_within(WAIT_TIME_MAX, description, attempt)
+}
+
+/// Repeats `attempt` until it succeeds. Panics with its last error after `limit`.
+pub(super) fn wait_within<T>(
+    limit: Duration,
+    description: &str,
+    mut attempt: impl FnMut() -> Result<T, String>,
+) -> T {
+    let deadline = time_including_suspend() + limit;
     loop {
         match attempt() {
             Ok(value) => return value,
             Err(error) => {
                 let has_time = time_including_suspend() < deadline;
-                assert!(has_time, "waited {WAIT_TIME_MAX:?} for {description}: {error}");
+                assert!(has_time, "waited {limit:?} for {description}: {error}");
             }
         }
         sleep_thread(POLL_INTERVAL);

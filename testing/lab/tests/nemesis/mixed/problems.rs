@@ -11,12 +11,15 @@ use rand::seq::SliceRandom;
 use serde_json::{Value, json};
 
 use super::cluster::{Cluster, Desired, Kind, MEMBER_HOSTS, SEED_HOSTS, members_of};
-use super::convergence::{wait_for, wait_for_convergence};
+use super::convergence::{wait_for, wait_for_convergence, wait_within};
 use super::faults::Harm;
 use super::observer::{Observer, get_json};
 
 /// The age from which an outage must be listed.
 const LISTED_AFTER: Duration = Duration::from_secs(15);
+
+/// After several outages in a row, the election counts as failing until a leader has lasted for up to 65 s.
+const CLEAR_WITHIN: Duration = Duration::from_secs(70);
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -56,7 +59,7 @@ fn problems(at: SocketAddr) -> Result<Vec<Value>, String> {
 fn wait_until_clear(cluster: &mut Cluster<'_>, observer: &mut Observer) {
     wait_for_convergence(cluster, observer);
     for seed in &cluster.seeds {
-        wait_for("an empty list", || {
+        wait_within(CLEAR_WITHIN, "an empty list", || {
             let listed = problems(cluster.http_address(*seed))?;
             listed
                 .iter()
