@@ -289,6 +289,7 @@ impl Seen {
         self.end_probe(by, order.address);
         let opens_at = order.connect_schedule().into_iter().map(|after| self.now + after).collect();
         self.probes.insert((by, order.address), opens_at);
+        self.observe(&Observed::ProbeOrdered { by, target: order.address, timeout: order.timeout });
     }
 
     /// Records a probe that has ended. The connections are not visible here, so it counts all that were due by now.

@@ -121,6 +121,8 @@ pub enum Observed<'a> {
     HasSavedView { peer: Address },
     /// A node starts a probe that opens this number of connections.
     Probing { by: Host, connections: usize },
+    /// A node has allowed its probe of `target` this time.
+    ProbeOrdered { by: Host, target: Address, timeout: Duration },
     /// A seed's probe has ended.
     Probed { seed: SeedId, target: ProbeTarget, finding: Finding },
     /// A seed answered a registration with `ok`.

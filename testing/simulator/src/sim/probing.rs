@@ -32,6 +32,7 @@ impl Simulation {
         );
         let connections = connections.max(self.unanswered_connections(from.0, &effective));
         self.observe(&Observed::Probing { by: from.0, connections });
+        self.observe(&Observed::ProbeOrdered { by: from.0, target: order.address, timeout: order.timeout });
         self.tally.marks.add("connections_of_probes", connections as u64);
         self.mark_sites(from.0, order);
         let connect_time = connect_time.filter(|_| self.accepts(from.0, order));

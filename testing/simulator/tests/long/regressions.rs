@@ -288,3 +288,10 @@ fn joins_back_off_for_an_unknown_lease() {
 fn lent_shard_returns_when_a_mark_ends() {
     run_pinned("lent_shard_returns_when_a_mark_ends");
 }
+
+/// Retransmissions gave a member a long round trip. The leader therefore probed for 4.8 s, and accepted evidence that was
+/// too old for the invariant.
+#[test]
+fn lossy_member_gets_a_longer_ballot() {
+    run_pinned("lossy_member_gets_a_longer_ballot");
+}
