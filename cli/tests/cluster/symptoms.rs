@@ -87,7 +87,7 @@ fn rolling_restart_of_the_seeds_keeps_a_loss_and_records_no_outage() {
     cluster.kill(3);
     for seed in [0, 1, 2, 0, 1, 2] {
         (0..3).for_each(|seed| {
-            drop(wait_for(&cluster, seed, "service_unavailable", "its last instance has died"))
+            drop(wait_for(&cluster, seed, "service_unavailable", "its last instance has died"));
         });
         wait_until_spare(&cluster, seed);
         cluster.stop(seed);

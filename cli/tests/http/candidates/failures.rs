@@ -58,7 +58,7 @@ fn report_failure(worker: &Candidate, line: &Line) {
 
 /// Works on `line` for longer than a quick end may take, and then reports a failure.
 fn fail_slowly(worker: &Candidate, line: &Line) {
-    std::thread::sleep(Duration::from_millis(5_200));
+    coterie_common::base::clock::sleep_thread(Duration::from_millis(5_200));
     report_failure(worker, line);
 }
 
