@@ -91,7 +91,9 @@ class Nomad(ClusterTest):
         self.wait_for("the deployment", self.deployment, (0, "successful"))
         # The only instance of a service would skip its hold.
         self.two.put("agent/service/register", {"Name": SERVICE, "ID": "spare", "Port": 1})
-        statuses = lambda: [it["Status"] for it in self.one.get("agent/checks").values()]  # noqa: E731
+        # Nomad also registers checks of its own server and client.
+        checks = lambda: self.one.get("agent/checks").values()  # noqa: E731
+        statuses = lambda: [it["Status"] for it in checks() if it["ServiceName"] == SERVICE]  # noqa: E731
         available = lambda: len(self.two.get(f"health/service/{SERVICE}?passing"))  # noqa: E731
         # The fifth failure is held for 20 s, which is twice Nomad's limit.
         for _ in range(5):
