@@ -208,6 +208,8 @@ fn lost_zone_is_named_until_its_members_are_replaced() {
     cluster.cluster.layout.peer_args.pop();
     cluster.add_peer();
     (1..=3).for_each(|peer| cluster.kill(peer));
+    // Joins between the deaths would be a rolling update.
+    wait_for(&cluster, 0, "members_lost", "3 members with zone=b have");
     for _ in 0..3 {
         let passing = cluster.add_peer();
         cluster.stop(passing - 1);
