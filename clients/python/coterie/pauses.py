@@ -1,8 +1,8 @@
 """The rules that pause a shard, a leadership or a candidacy whose work keeps failing.
 
 A *quick end* is a failure, or a shard's release without a request, within `STEADY_TIME`. A *slow failure* comes later,
-and only an exception or a report tells it from finished work. A few of either cause no pause, because a program may
-release a shard on purpose, and a single error needs a quick restart.
+and only an exception or a report distinguishes it from finished work. A few of either cause no pause, because a
+program may release a shard on purpose, and a single error needs a quick restart.
 
 A pause after quick ends also prevents a busy loop. A pause after slow failures only gives way to another candidate, so
 its owner ends it as soon as none does the work. The two kinds have separate counts. Otherwise one quick end after a

@@ -1,7 +1,7 @@
 //! `/page/login`, which the web page requests before any data. It belongs to the page and not to the API.
 //!
-//! The answer states whether the node allows reads, and names the token in use. A visitor without a token has not failed
-//! at anything, so that refusal is not logged. Every wrong token is logged, so that nobody can guess one unnoticed.
+//! The answer states whether the node allows reads, and names the token in use. A request without a token is not a
+//! failed login, so the node does not log it. The node logs every wrong token, so that operators notice attempts to guess one.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,7 +1,7 @@
 //! The rules that pause a shard, a leadership or a candidacy whose work keeps failing.
 //!
 //! A *quick end* is a failure, or a shard's release without a request, within [`STEADY_TIME`]. A *slow
-//! failure* comes later, and only a report tells it from finished work. A few of either cause no pause,
+//! failure* comes later, and only a report distinguishes it from finished work. A few of either cause no pause,
 //! because an application may release a shard on purpose, and a single crash needs a quick restart.
 //!
 //! A pause after quick ends also prevents a busy loop. A pause after slow failures only gives way to another

@@ -131,7 +131,7 @@ fn shard_of_a_failing_worker_reaches_a_healthy_one_and_returns() {
 }
 
 #[test]
-fn history_tells_a_reported_failure_from_a_plain_release() {
+fn history_distinguishes_a_reported_failure_from_a_plain_release() {
     let (_cluster, [peer]) = form(&[], &[]);
     for target in [ELECTION, &group(1)] {
         let (worker, line) = lead(peer, target);

@@ -42,7 +42,7 @@ impl GroupState {
         }
     }
 
-    /// Returns the number of shards on which nobody works.
+    /// Returns the number of unserved shards.
     pub fn unserved(&self) -> u32 {
         let unreachable = self.unreachable_owners.iter().map(|(_, shards)| *shards);
         let all = unreachable.chain([self.idle.without_lease, self.idle.failing]);
@@ -96,7 +96,7 @@ impl GroupState {
         }
     }
 
-    /// Describes the shards on which nobody works, and the oldest hanging release. Returns `None` if the group has neither.
+    /// Describes the unserved shards, and the oldest hanging release. Returns `None` if the group has neither.
     fn describe_outage(&self) -> Option<String> {
         let group = &self.summary;
         let unowned = (group.unowned > 0).then(|| {

@@ -226,7 +226,7 @@ pub struct Observations {
 pub struct LateGrant {
     /// Whether the grant has ended.
     pub has_ended: bool,
-    /// Whether the seed has recently heard from the member on a session.
+    /// Whether the seed has recently received a message from the member on a session.
     pub is_heard: bool,
     /// Whether the member's sessions keep stalling, so that no grant arrives.
     pub is_stalled: bool,

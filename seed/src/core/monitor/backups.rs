@@ -10,7 +10,7 @@ use coterie_common::health::wording::rough_duration;
 /// The number of backups in the record.
 const KEPT_MAX: usize = 32;
 
-/// The shortest period of a series. A person who tries the command produces shorter ones by chance.
+/// The shortest period of a series. Manual backups can have equal shorter intervals by chance.
 const PERIOD_MIN: Duration = Duration::from_secs(280);
 
 /// Two intervals are equal if they differ by at most this part. A change of daylight saving time is a 24th of a day.
