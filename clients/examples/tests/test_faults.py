@@ -98,8 +98,12 @@ def test_shards_move_and_return_after_every_fault(tmp_path, has_leases):
 def test_client_that_ignores_its_deadline_fails_the_check(tmp_path):
     source = (EXAMPLES / "leader.mjs").read_text()
     faulty = tmp_path / "faulty.mjs"
-    faulty.write_text(source.replace("if (isValid()) ", ""))
-    assert faulty.read_text() != source
+    # A renewal that times out would end the work before the lease does, so the faulty client lacks that timeout too.
+    safeguards = ["if (isValid()) ", " = AbortSignal.timeout(2000)"]
+    for safeguard in safeguards:
+        assert safeguard in source
+        source = source.replace(safeguard, "")
+    faulty.write_text(source)
     with Cluster(tmp_path, has_leases=True) as cluster:
         store = Store(cluster)
         candidates = [HttpCandidate(cluster, "Node", ["node", faulty], [store]) for _ in range(2)]
