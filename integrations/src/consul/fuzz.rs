@@ -35,6 +35,11 @@ pub fn consul_request(head: &str) {
     let Ok(mut parameters) = Parameters::of(request.uri()) else { return };
     let _ = parameters.take_common("dc1");
     let _ = (parameters.duration("wait"), parameters.flag("stale"), parameters.list("tag"));
-    let entry = serde_json::json!({"Service": {"Port": 80, "Tags": ["a"], "Meta": {"a": "b"}}, "Checks": [{"Status": "a"}]});
-    let _ = parameters.filter(&INSTANCE).map(|filter| filter.selects(&entry));
+    let Ok(filter) = parameters.filter(&INSTANCE) else { return };
+    let entry = serde_json::json!({
+        "Service": {"Port": 80, "Tags": ["a"], "Meta": {"a": "b"}},
+        "Checks": [{"CheckID": "service:web", "Status": "a"}],
+    });
+    let _ = (filter.selects(&entry), filter.check_patterns(&std::iter::once("web")));
+    assert_eq!(filter.check_patterns(&std::iter::empty()), Ok(()), "a service without instances is no error");
 }

@@ -101,7 +101,7 @@ fn parse(text: &str) -> Option<(ClusterId, Epoch)> {
 }
 
 /// Parses the second file into a position and its time.
-fn parse_timed(text: &str) -> Option<((ClusterId, Epoch), Timestamp)> {
+pub(crate) fn parse_timed(text: &str) -> Option<((ClusterId, Epoch), Timestamp)> {
     let (position, micros) = text.trim().rsplit_once(' ')?;
     Some((parse(position)?, Timestamp::from_micros(micros.parse().ok()?)))
 }

@@ -4,9 +4,14 @@ use std::net::Ipv4Addr;
 
 use axum::body::Body;
 use axum::extract::{Query, Request};
+use coterie_common::Token;
 
-use super::access::{Endpoints, Port, has_token, is_cross_origin, is_for_programs, is_local, parse_secrets};
-use super::candidates::{GroupCandidateQuery, ReleaseJson, parse_ttl, renewed_candidate};
+use super::access::{
+    Endpoints, Port, has_token, is_cross_origin, is_for_programs, is_local, parse_secrets, sent_tokens,
+};
+use super::candidates::{
+    ElectionCandidateQuery, GroupCandidateQuery, ReleaseJson, parse_ttl, renewed_candidate,
+};
 use super::connections::is_urgent;
 use super::history::HistoryParameters;
 use super::long_poll::{if_none_match, parse_wait};
@@ -27,6 +32,9 @@ pub fn http_request(head: &str, body: &[u8]) {
     let headers = &request.headers;
     assert!(!request.uri.path().starts_with("//"), "the access rules would not recognize {}", request.uri);
     assert!(!has_token(&request, TOKEN) || head.contains(TOKEN));
+    for token in sent_tokens(&request).filter_map(|sent| sent.parse::<Token>().ok()) {
+        assert!(token.name().is_none_or(|name| !name.contains(char::is_control)), "the login shows the name");
+    }
     let text = String::from_utf8_lossy(body);
     if let Ok(secrets) = parse_secrets(&text) {
         assert!(
@@ -43,6 +51,7 @@ pub fn http_request(head: &str, body: &[u8]) {
     assert!(
         !is_for_programs(path) || !["/v1/leave", "/v1/drain", "/v1/tags", "/v1/broadcast"].contains(&path)
     );
+    let _ = Query::<ElectionCandidateQuery>::try_from_uri(&request.uri);
     let _ = Query::<GroupCandidateQuery>::try_from_uri(&request.uri);
     if let Some(cursor) = if_none_match(headers) {
         assert_eq!(cursor.to_string().parse(), Ok(cursor));

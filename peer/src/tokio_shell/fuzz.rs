@@ -17,3 +17,8 @@ pub fn services(service: &str, check: &str) {
 pub fn state_record(text: &str) {
     super::state_dir::record::check_round_trip(text);
 }
+
+/// Parses `input` as the view in a state directory, with and without its header and hash. Returns whether it is one without.
+pub fn saved_view(input: &[u8]) -> bool {
+    super::state_dir::view_file::check_round_trip(input)
+}

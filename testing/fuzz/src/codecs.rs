@@ -2,7 +2,7 @@
 
 use coterie_common::wire::codec::{decode, encode, encode_extended, from_bytes, to_bytes};
 use coterie_common::wire::frame::Frames;
-use coterie_common::wire::message::MeshMessage;
+use coterie_common::wire::message::{MeshMessage, Observations, Verdicts};
 use coterie_common::{Address, Message, Wire};
 use coterie_seed::core::Entry;
 
@@ -16,6 +16,13 @@ pub(crate) fn target(input: &[u8]) {
     let me = Address::new([127, 0, 0, 1].into(), 6_001);
     check_round_trip(input, me);
     coterie_seed::raft::fuzz::decode(input);
+    // A node decodes the value of an extension only when it reads that value.
+    if let Ok(verdicts) = from_bytes::<Verdicts>(input) {
+        assert_eq!(from_bytes::<Verdicts>(&to_bytes(&verdicts)).ok(), Some(verdicts));
+    }
+    if let Ok(observations) = from_bytes::<Observations>(input) {
+        assert_eq!(from_bytes::<Observations>(&to_bytes(&observations)).ok(), Some(observations));
+    }
     // The input also chooses messages about versions, shard groups and scopes, and a byte to corrupt in each.
     let mut stream = Stream::new(input);
     let generators: [fn(&mut Stream<'_>) -> Message; 3] = [
@@ -50,6 +57,8 @@ fn check_round_trip(input: &[u8], me: Address) {
         }
     }
     if let Ok(entry) = from_bytes::<Entry>(input) {
+        let exits = entry.exits();
+        assert_eq!(Entry::new(entry.body.clone()).with_exits(&exits).exits(), exits);
         assert_eq!(from_bytes::<Entry>(&to_bytes(&entry)).ok(), Some(entry));
     }
     if let Ok(message) = from_bytes::<MeshMessage>(input) {

@@ -11,6 +11,7 @@ mod codecs;
 mod command_lines;
 mod compression;
 mod dns;
+mod eighth_version;
 mod elections;
 mod files;
 mod frames;
@@ -20,6 +21,7 @@ mod options;
 mod peer;
 mod registrations;
 mod registry;
+mod saved_views;
 mod scopes;
 mod seed_lists;
 mod services;
@@ -27,6 +29,9 @@ mod shard_groups;
 mod stream;
 mod tokens;
 mod versions;
+
+pub use peer::peer_after;
+pub use registry::registry_after;
 
 /// A fuzz target: its name and its entry point.
 pub type Target = (&'static str, fn(&[u8]));

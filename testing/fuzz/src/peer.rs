@@ -1,5 +1,7 @@
 //! Fuzzes the peer's core with arbitrary input. It must not panic, busy-loop or exceed its limits. Its catalog must list
 //! only members of its view.
+//!
+//! The peer starts as a member. If the first byte is `RESUMING`, it starts with a saved view and an offered admission.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,18 +9,27 @@ use std::time::Duration;
 use bytes::Bytes;
 use coterie_common::base::limits::{LINKS_MAX, SUSPICIONS_MAX};
 use coterie_common::wire::codec::{decode, from_bytes};
-use coterie_common::wire::message::{ClusterId, Registration, Roster, SessionMessage};
-use coterie_common::{
-    Address, Build, Epoch, Finding, HostEvidence, Incarnation, Instant, Member, MemberId, Message, RunId,
-    Tags, Version, View, Wire,
+use coterie_common::wire::message::{
+    ClusterId, ContentDigest, Registration, Roster, SessionMessage, TransferMessage,
 };
-use coterie_peer::core::{CampaignId, Config, ConnectionId, DialFailure, Effect, Input, Peer, SeedSlot};
+use coterie_common::{
+    Address, Build, Catalog, CatalogUpdate, Epoch, Finding, HostEvidence, Incarnation, Instant, Member,
+    MemberId, Message, RunId, Tags, Version, View, Wire,
+};
+use coterie_peer::core::{
+    CampaignId, Config, ConnectionId, DialFailure, Effect, Input, Peer, SavedView, SeedSlot,
+};
 
 use crate::stream::Stream;
-use crate::{elections, scopes, services, shard_groups, versions};
+use crate::{eighth_version, elections, scopes, services, shard_groups, versions};
 
 /// The number of consecutive wake-ups at one instant that counts as a busy loop.
 const WAKES_MAX: usize = 100;
+
+/// The first byte of an input whose peer has a saved view.
+const RESUMING: u8 = 0xff;
+
+const CLUSTER: ClusterId = ClusterId([1; 16]);
 
 fn address(number: u64) -> Address {
     Address::new([10, 0, 0, number as u8].into(), 7_000)
@@ -28,15 +39,15 @@ fn id(number: u64) -> MemberId {
     MemberId { address: address(number), incarnation: Incarnation(number + 1) }
 }
 
-/// Returns peer number 0, admitted to a cluster of seven members.
-fn member() -> Peer {
+/// Returns peer number 0 with its sessions open, and the view of its cluster of seven members.
+fn joiner() -> (Peer, Roster) {
     let seeds = vec!["10.1.0.1:1".to_owned(), "10.1.0.2:1".to_owned(), "10.1.0.3:1".to_owned()];
     let mut peer = Peer::new(address(0), Config { seeds, ..Config::default() }, [7; 32]);
     let opened = peer.step(Instant::START, Input::Start);
     for effect in opened {
         if let Effect::OpenSession { seed, .. } = effect {
             peer.step(Instant::START, Input::SessionUp { seed });
-            let handshake = Message::Session(SessionMessage::Cluster(Some(ClusterId([1; 16]))));
+            let handshake = Message::Session(SessionMessage::Cluster(Some(CLUSTER)));
             peer.step(Instant::START, Input::Session { seed, message: handshake });
         }
     }
@@ -49,12 +60,23 @@ fn member() -> Peer {
     };
     let roster =
         Roster { epoch: Epoch(7), members: (0..7).map(|number| (Arc::new(member(number)), 0)).collect() };
-    let admitted = Registration::Admitted { incarnation: id(0).incarnation, roster: roster.into() };
+    (peer, roster)
+}
+
+/// Admits `peer`, or gives it `roster` as its saved view and offers the admission.
+fn admit(peer: &mut Peer, roster: Roster, is_resuming: bool) {
+    let answer = if is_resuming {
+        peer.resume_from(SavedView::new(CLUSTER, &roster, &CatalogUpdate::default()));
+        SessionMessage::Transfer(TransferMessage::Offer)
+    } else {
+        SessionMessage::Registered(Registration::Admitted {
+            incarnation: id(0).incarnation,
+            roster: roster.into(),
+        })
+    };
     for seed in (0..3).map(SeedSlot) {
-        let message = Message::Session(SessionMessage::Registered(admitted.clone()));
-        peer.step(Instant::START, Input::Session { seed, message });
+        peer.step(Instant::START, Input::Session { seed, message: Message::Session(answer.clone()) });
     }
-    peer
 }
 
 /// Decodes an arbitrary message, which need not be one that a node would send. Bytes that do not decode
@@ -109,6 +131,8 @@ fn inputs(
             let input = |message| Input::Session { seed, message: Message::Session(message) };
             return Some(services::messages(stream, view, other).into_iter().map(input).collect());
         }
+        228..232 => 19,
+        232..236 => 20,
         236.. => return Some(shard_groups::inputs(stream, seed, campaigns)),
         byte => 12 + byte % 5,
     };
@@ -150,27 +174,42 @@ fn inputs(
             Default::default(),
         ),
         18 => Input::Session { seed, message: Message::Session(scopes::message(stream)) },
+        19 => {
+            let digest = ContentDigest::of(view, &Catalog::default());
+            let resumed = SessionMessage::Transfer(TransferMessage::Resumed(id(0).incarnation, digest));
+            Input::Session { seed, message: Message::Session(resumed) }
+        }
+        20 => Input::ExitProved(eighth_version::report(stream, other)),
         _ => Input::Session { seed, message: Message::Session(elections::message(stream)) },
     };
     Some(vec![input])
 }
 
 pub(crate) fn target(bytes: &[u8]) {
-    let mut stream = Stream::new(bytes);
-    let mut peer = member();
+    peer_after(bytes);
+}
+
+/// Runs the `peer` target, and returns the resulting peer.
+pub fn peer_after(bytes: &[u8]) -> Peer {
+    let resuming = bytes.strip_prefix(&[RESUMING]);
+    let mut stream = Stream::new(resuming.unwrap_or(bytes));
+    let (mut peer, roster) = joiner();
+    let saved = roster.view();
+    admit(&mut peer, roster, resuming.is_some());
     let mut connections = Connections::default();
     let mut campaigns = 0;
     let mut now = Instant::START + Duration::from_secs(1);
     while !stream.is_empty() {
         now = now + Duration::from_millis(u64::from(stream.byte()) * 8);
-        for input in inputs(&mut stream, peer.view(), &mut connections, &mut campaigns).unwrap_or_default() {
+        let view = if peer.view().is_empty() { &saved } else { peer.view() };
+        for input in inputs(&mut stream, view, &mut connections, &mut campaigns).unwrap_or_default() {
             let effects = peer.step(now, input);
             peer.verify();
             for member in peer.catalog().iter().flat_map(|catalog| services::check_catalog(catalog)) {
                 assert!(peer.view().get(member).is_some(), "{member} is in the catalog but not in the view");
             }
             if effects.iter().any(|effect| matches!(effect, Effect::Exit(_))) {
-                return;
+                return peer;
             }
         }
         let mut wakes = 0;
@@ -181,4 +220,5 @@ pub(crate) fn target(bytes: &[u8]) {
         }
         assert!(peer.neighbours().len() <= LINKS_MAX && peer.suspicions().len() <= SUSPICIONS_MAX.get());
     }
+    peer
 }

@@ -1,7 +1,8 @@
 //! Fuzzes the registry with arbitrary logs. `apply` must be pure and total, a rejected entry must change nothing, a
 //! removed member must never return, and the cluster version must never decrease. Only members may have campaigns, and
 //! the leaders must change exactly when their epoch does. The catalog's changes must add up to the whole catalog.
-//! The changes of a shard group must add up to its table, in which only members own shards.
+//! The changes of a shard group must add up to its table, in which only members own shards. Only the removal of a
+//! seed with `--keep-tokens` may keep a token.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +16,12 @@ use coterie_common::wire::message::{
 };
 use coterie_common::{
     Address, Catalog, Change, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey,
-    Timestamp, Token, Version,
+    Timestamp, Token, TokenId, Version,
 };
 use coterie_seed::core::entry::{Applied, Body, DeathRecord, ReachabilityRecord};
 use coterie_seed::core::{Entry, Registry};
 
+use crate::eighth_version::{self, key_of};
 use crate::stream::Stream;
 use crate::{elections, services, shard_groups, versions};
 
@@ -40,8 +42,17 @@ fn votes(stream: &mut Stream<'_>, ballot: BallotId, subject: &Subject) -> Vec<Vo
     (0..stream.below(5)).map(|_| vote(stream)).collect()
 }
 
-fn key_of(seed: u64) -> SecretKey {
-    SecretKey::from_bytes([seed as u8 + 1; 32])
+fn death(dead: MemberId, ballot: BallotId, votes: Vec<Vote>) -> DeathRecord {
+    DeathRecord {
+        dead,
+        ballot,
+        votes,
+        found_at: BTreeMap::new(),
+        cause: Cause::Absent,
+        reporter: None,
+        jurors: Vec::new(),
+        stages: Stages::default(),
+    }
 }
 
 /// Generates a plausible entry, or decodes one from the raw bytes.
@@ -70,16 +81,7 @@ fn entry(stream: &mut Stream<'_>, index: u64) -> Option<Entry> {
         }
         6 => Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnAction::Leave(member))),
         7 => {
-            let verdict = DeathRecord {
-                dead: member,
-                ballot,
-                votes: votes(stream, ballot, &Subject::Death(member)),
-                found_at: BTreeMap::new(),
-                cause: Cause::Absent,
-                reporter: None,
-                jurors: Vec::new(),
-                stages: Stages::default(),
-            };
+            let verdict = death(member, ballot, votes(stream, ballot, &Subject::Death(member)));
             Body::Deaths(vec![verdict.clone(), verdict])
         }
         8 => Body::Secure((0..stream.below(4)).map(|id| (SeedId(id), key_of(id).public())).collect()),
@@ -148,6 +150,32 @@ fn sixth_version_entry(stream: &mut Stream<'_>, registry: &Registry) -> Option<E
     }))
 }
 
+/// Generates the record or the revocation of a token, a removal that keeps tokens, or an entry with a proved exit.
+fn eighth_version_entry(stream: &mut Stream<'_>, registry: &Registry, index: u64) -> Option<Entry> {
+    Some(Entry::new(match stream.below(5) {
+        0 => Body::Note(eighth_version::note(stream)),
+        1 => Body::SeedRemoveKeepingTokens(SeedId(stream.below(5))),
+        2 => {
+            let (seed, revoked) = (stream.below(3), Revoked::Token(eighth_version::token(stream).id()));
+            Body::Revoke(Revocation::new(registry.cluster()?, &key_of(seed), SeedId(seed), revoked))
+        }
+        kind => {
+            let member = registry.at(address(stream.below(6)))?.id;
+            let exits = BTreeMap::from([(member, eighth_version::witness(stream, member))]);
+            let ballot = BallotId { term: 1, number: index };
+            let vote = |seed| Vote::new(seed, ballot, Subject::Death(member), Finding::Refused);
+            let record = death(member, ballot, registry.voters().into_iter().map(vote).collect());
+            let entry =
+                if kind == 3 { Entry::new(Body::Deaths(vec![record])) } else { entry(stream, index)? };
+            return Some(entry.with_exits(&exits));
+        }
+    }))
+}
+
+fn kept_tokens(registry: &Registry) -> BTreeSet<TokenId> {
+    registry.tokens().into_iter().filter(|token| token.is_kept).map(|token| token.id).collect()
+}
+
 /// Applies the services of `changes` to `catalog`, as a peer does, and compares the result with the whole catalog.
 fn check_services(before: &Registry, after: &Registry, changes: &[Change], catalog: &mut Catalog) {
     let view = after.view();
@@ -189,6 +217,11 @@ fn check_shard_groups(before: &Registry, after: &Registry) {
 }
 
 pub(crate) fn target(bytes: &[u8]) {
+    registry_after(bytes);
+}
+
+/// Runs the `registry` target, and returns the resulting registry.
+pub fn registry_after(bytes: &[u8]) -> Registry {
     let mut stream = Stream::new(bytes);
     let mut registry = Registry::default();
     registry.set_voter_sets(0, vec![(0..3).map(SeedId).collect()]);
@@ -207,6 +240,9 @@ pub(crate) fn target(bytes: &[u8]) {
             index = add_candidate(&mut registry, &mut stream, index);
         }
         let entry = match kind {
+            10 if registry.version() >= Version::SEVENTH => {
+                eighth_version_entry(&mut stream, &registry, index)
+            }
             11 if registry.version() >= Version::SIXTH => sixth_version_entry(&mut stream, &registry),
             12 | 13 => Some(update(&mut stream, &registry)),
             14 if stream.below(4) == 3 => Some(Entry::new(Body::LargeViews)),
@@ -229,6 +265,12 @@ pub(crate) fn target(bytes: &[u8]) {
         check_elections(&before, &registry, matches!(outcome.applied, Applied::Rejected(_)));
         check_shard_groups(&before, &registry);
         check_services(&before, &registry, &outcome.changes, &mut catalog);
+        if !matches!(
+            (&entry.body, &outcome.applied),
+            (Body::SeedRemoveKeepingTokens(_), Applied::SeedRemoved)
+        ) {
+            assert!(kept_tokens(&registry).is_subset(&kept_tokens(&before)), "{entry} has kept a token");
+        }
         assert!(registry.epoch() >= before.epoch() && registry.applied() == index);
         let enables = entry.body == Body::LargeViews && before.version() >= entry.body.version();
         assert_eq!(registry.has_large_views(), before.has_large_views() || enables);
@@ -240,5 +282,7 @@ pub(crate) fn target(bytes: &[u8]) {
         gone.extend(before.members().map(|member| member.id).filter(|id| !after.contains(id)));
         assert!(after.is_disjoint(&gone), "a removed member returned");
     }
-    assert_eq!(from_bytes::<Registry>(&to_bytes(&registry)).ok(), Some(registry), "the snapshot differs");
+    let snapshot = from_bytes::<Registry>(&to_bytes(&registry)).ok();
+    assert_eq!(snapshot.as_ref(), Some(&registry), "the snapshot differs");
+    registry
 }

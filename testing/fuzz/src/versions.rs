@@ -6,8 +6,8 @@ use coterie_common::wire::message::{
 };
 use coterie_common::{Address, Build, Epoch, Incarnation, MemberId, Message, Version, VersionRange};
 
-use crate::elections;
 use crate::stream::Stream;
+use crate::{eighth_version, elections};
 
 /// Generates a version, which may be one below the first or one above the latest.
 pub(crate) fn version(stream: &mut Stream<'_>) -> Version {
@@ -26,7 +26,9 @@ fn digest(stream: &mut Stream<'_>) -> ViewDigest {
 
 /// Generates a statement of versions, or a message that the first version does not have.
 pub(crate) fn message(stream: &mut Stream<'_>) -> Message {
-    Message::Session(match stream.below(22) {
+    // The earlier kinds keep most of their byte values, so that the corpus keeps its meaning.
+    let kind @ ..198 = stream.byte() else { return eighth_version::message(stream) };
+    Message::Session(match kind % 22 {
         0..=2 => return Message::Versions(build(stream)),
         3 => {
             let forwarded = ForwardedRequest::Upgrade(version(stream));

@@ -7,7 +7,12 @@
 
 use std::path::Path;
 
-use coterie_fuzz::{TARGETS, find};
+use coterie_common::Version;
+use coterie_common::base::log_event::hex;
+use coterie_common::wire::codec::{decode, from_bytes, to_bytes};
+use coterie_common::wire::message::{Observations, Verdicts};
+use coterie_fuzz::{TARGETS, find, peer_after, registry_after};
+use coterie_seed::core::{Entry, Registry};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, RngExt, SeedableRng};
 
@@ -20,10 +25,10 @@ const LONGEST: usize = 600;
 /// Returns a target's corpus. Its file has one input per line, in hexadecimal.
 fn corpus(target: &str) -> Vec<Vec<u8>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("corpus/{target}.hex"));
-    let decode = |line: &str| {
+    let unhex = |line: &str| {
         (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap()).collect()
     };
-    std::fs::read_to_string(path).unwrap().lines().map(decode).collect()
+    std::fs::read_to_string(path).unwrap().lines().map(unhex).collect()
 }
 
 /// Returns the inputs on which a target once failed.
@@ -169,6 +174,37 @@ fn valid_registrations_survive_the_file() {
 #[test]
 fn json_messages_survive_the_binary_encoding() {
     run_target("json");
+}
+
+/// A search rarely finds the encodings of a new version by itself.
+#[test]
+fn codecs_corpus_has_the_latest_version() {
+    let inputs = corpus("codecs");
+    let mut messages = inputs.iter().filter_map(|input| decode(input).ok()?.message);
+    assert!(messages.any(|message| message.version() == Version::LATEST));
+    let entries: Vec<Entry> = inputs.iter().filter_map(|input| from_bytes(input).ok()).collect();
+    assert!(entries.iter().any(|entry| entry.body.version() == Version::LATEST));
+    assert!(entries.iter().any(|entry| !entry.exits().is_empty()));
+    assert!(inputs.iter().any(|input| from_bytes::<Verdicts>(input).is_ok_and(|it| !it.stops.is_empty())));
+    assert!(inputs.iter().any(|input| from_bytes::<Observations>(input).is_ok_and(|it| !it.late.is_empty())));
+}
+
+#[test]
+fn registry_and_backups_corpora_keep_a_token() {
+    let keeps_token = |registry: &Registry| registry.tokens().iter().any(|token| token.is_kept);
+    let registry = corpus("registry").iter().map(|input| registry_after(input)).find(keeps_token);
+    let snapshot = hex(&to_bytes(&registry.expect("a log that keeps a token")));
+    let backups = corpus("backups");
+    let mut saved = backups.iter().flat_map(|input| coterie_cli::backup::fuzz::parse(input));
+    assert!(saved.any(|it| keeps_token(&it)), "add this line to backups.hex: {snapshot}");
+}
+
+#[test]
+fn peer_corpus_resumes_from_a_saved_view() {
+    assert!(peer_after(&[0xff]).view().is_empty());
+    assert!(
+        corpus("peer").iter().any(|input| input.starts_with(&[0xff]) && !peer_after(input).view().is_empty())
+    );
 }
 
 /// `testing/fuzz/run all` finds the targets by their corpus files.

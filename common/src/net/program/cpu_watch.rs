@@ -83,14 +83,20 @@ impl Mount {
 
     /// Reads the quotas of the process's cgroup and of its visible ancestors. `cgroups` is the text of `/proc/self/cgroup`.
     fn read_quotas(&self, cgroups: &str) -> Vec<Quota> {
+        let read =
+            |at: PathBuf| Quota::read(at.clone(), self.is_v1, |file| read_to_string(at.join(file)).ok());
+        self.directories(cgroups).into_iter().filter_map(read).collect()
+    }
+
+    /// Returns the directories of the process's cgroup and of its visible ancestors.
+    fn directories(&self, cgroups: &str) -> Vec<PathBuf> {
         let own = cgroups.lines().find_map(|line| {
             let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
             let is_match = if self.is_v1 { names_cpu(controllers) } else { controllers.is_empty() };
             // The path of a cgroup outside the process's namespace starts with `..`.
             Path::new(path).strip_prefix(&self.root).ok().filter(|path| is_match && !path.starts_with(".."))
         });
-        let directories = own.into_iter().flat_map(Path::ancestors).map(|path| self.directory.join(path));
-        directories.filter_map(|directory| Quota::read(directory, self.is_v1)).collect()
+        own.into_iter().flat_map(Path::ancestors).map(|path| self.directory.join(path)).collect()
     }
 }
 
@@ -112,9 +118,8 @@ struct Quota {
 }
 
 impl Quota {
-    /// Returns `None` if the cgroup has no quota, which the files state as `max` or `-1`.
-    fn read(directory: PathBuf, is_v1: bool) -> Option<Self> {
-        let read = |file: &str| read_to_string(directory.join(file)).ok();
+    /// Returns `None` if the cgroup has no quota, which the files state as `max` or `-1`. `read` returns a file's text.
+    fn read(directory: PathBuf, is_v1: bool, read: impl Fn(&str) -> Option<String>) -> Option<Self> {
         let micros = |text: &str| text.trim().parse().ok().filter(|it| *it > 0).map(Duration::from_micros);
         let (runtime, period) = if is_v1 {
             (micros(&read("cpu.cfs_quota_us")?)?, micros(&read("cpu.cfs_period_us")?)?)
@@ -181,6 +186,33 @@ impl Throttling {
         let cores = (1_000.0 * quota.runtime.div_duration_f64(quota.period)).round() / 1_000.0;
         let (percent, seconds) = (self.reported_percent?, WINDOW.as_secs());
         Some(format!("frozen for about {percent}% of the last {seconds} s by a quota of {cores} CPU"))
+    }
+}
+
+/// The entry point through which `testing/fuzz` reaches the parsers of the kernel's files. It is not a stable API.
+#[doc(hidden)]
+pub mod fuzz {
+    use super::{IMPAIRED_PERCENT, Instant, Mount, PathBuf, Quota, Throttling, WINDOW};
+
+    /// Parses `text` as the mount table and as the list of cgroups, and opens no file. Zero bytes also divide it into a
+    /// quota, a period and two samples of `cpu.stat`. Panics if an invariant is violated.
+    pub fn cgroup_files(text: &str) {
+        if let Some(mount) = Mount::find(text).filter(|mount| mount.root.has_root()) {
+            assert!(mount.directories(text).iter().all(|it| it.starts_with(&mount.directory)));
+        }
+        let [limit, period, earlier, later] = text.split('\0').collect::<Vec<_>>()[..] else { return };
+        for is_v1 in [false, true] {
+            let mut throttling = Throttling::default();
+            for (now, stat) in [(Instant::START, earlier), (Instant::START + WINDOW, later)] {
+                let quota = Quota::read(PathBuf::new(), is_v1, |file| match file {
+                    "cpu.stat" => Some(stat.to_owned()),
+                    "cpu.cfs_period_us" => Some(period.to_owned()),
+                    _ => Some(limit.to_owned()),
+                });
+                throttling.record(now, Vec::from_iter(quota));
+            }
+            assert!(throttling.reported_percent.is_none_or(|it| (IMPAIRED_PERCENT..=100).contains(&it)));
+        }
     }
 }
 

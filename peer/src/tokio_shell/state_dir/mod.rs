@@ -5,7 +5,7 @@
 
 mod kernel;
 pub(super) mod record;
-mod view_file;
+pub(super) mod view_file;
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};

@@ -12,8 +12,8 @@ use coterie_common::base::clock::wall;
 use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::platform::{Readers, replace_file};
 use coterie_common::state::service::MemberInstances;
-use coterie_common::wire::codec::{digest, from_trusted_bytes, to_bytes};
-use coterie_common::wire::message::{ClusterId, Roster};
+use coterie_common::wire::codec::{digest, from_bytes, from_trusted_bytes, to_bytes};
+use coterie_common::wire::message::{ClusterId, ContentDigest, Roster};
 use coterie_common::{Backoff, CatalogUpdate, Timestamp};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -147,6 +147,24 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Decodes `input` as a file and as the contents of one, and returns whether those are a view of the seed `a:1`.
+///
+/// Panics if the view changes when it is saved again.
+pub(in crate::tokio_shell) fn check_round_trip(input: &[u8]) -> bool {
+    let file =
+        ViewFile { path: PathBuf::new(), seeds: vec!["a:1".to_owned()], current_at: Timestamp::default() };
+    let _ = file.decode(input);
+    // The hash keeps a false length from the decoder, which would reserve that much memory.
+    if from_bytes::<Contents>(input).is_err() {
+        return false;
+    }
+    let Ok((saved, _)) = file.decode(&[HEADER, &digest(input), input].concat()) else { return false };
+    let summary = |it: SavedView| (it.cluster, ContentDigest::of(&it.view, &it.catalog), it.view);
+    let again = file.decode(&file.encode(&saved));
+    assert_eq!(again.map(|(it, _)| summary(it)), Ok(summary(saved)));
+    true
+}
+
 #[cfg(test)]
 mod tests {
     use coterie_common::{
@@ -183,6 +201,14 @@ mod tests {
         let SavedView { cluster, view, catalog, degrees } = saved();
         assert_eq!((read.cluster, read.view, read.catalog, read.degrees), (cluster, view, catalog, degrees));
         assert!(file(&["c:1"]).decode(&bytes).unwrap_err().contains("other seeds: a:1, b:1"));
+    }
+
+    #[test]
+    fn released_view_reads_back() {
+        let (saved, _) = file(&["127.0.77.1:15011"]).decode(include_bytes!("format-1.bin")).unwrap();
+        let [member] = &Vec::from_iter(saved.view.members())[..] else { panic!("{saved:?}") };
+        let [instance] = saved.catalog.registered_by(member.id) else { panic!("{saved:?}") };
+        assert_eq!((member.id.address.port(), instance.id.as_str(), instance.port), (16_002, "w", 80));
     }
 
     #[test]
