@@ -77,6 +77,7 @@ fn documented_options_exist() {
             arguments.take_while(|word| !["then", "it", "--", "|"].contains(word)).map(|word| match word {
                 "N" | "N/10" => "10",
                 "KEY" => "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c",
+                "NAME" => "web",
                 "IP:PORT" => "10.0.0.1:5011",
                 word => word,
             });

@@ -1,10 +1,12 @@
-//! Generates the tables of health warnings and problems, and compares the Python client's warnings with the declarations.
+//! Generates the table of problems and health warnings, and compares the Python client's warnings with the declarations.
 
 use coterie_common::health::problems::kinds;
 use coterie_common::health::warnings::{self, Detail, Kind, Nodes};
 
 use super::generated::check_generated;
 use super::sources::{read, root};
+
+const PAGE: &str = "docs/reference/health.md";
 
 /// Returns the texts of the Python client's `Kind`. A text is a key, or a key and a detail.
 fn python_texts() -> Vec<String> {
@@ -19,48 +21,60 @@ fn key_of(text: &str) -> &str {
     text.split_once(": ").map_or(text, |(key, _)| key)
 }
 
-fn warning_row(kind: &Kind) -> String {
+/// Formats a problem's next step, which is written for a terminal, as Markdown.
+fn next_step(kind: &kinds::Kind) -> String {
+    let word = |(index, word): (usize, &str)| {
+        let bare = word.trim_end_matches(['.', ',']);
+        let markdown = match bare.strip_prefix("docs/") {
+            Some(_) if bare == PAGE => format!("{} warning's row", if index == 0 { "The" } else { "the" }),
+            Some(page) => format!("[{page}](../{page})"),
+            None => bare.to_owned(),
+        };
+        markdown + &word[bare.len()..]
+    };
+    let text = kind.next_step.replace("NAME", if kind.subject == "seed" { "IP:PORT" } else { "NAME" });
+    text.split(' ').enumerate().map(word).collect::<Vec<_>>().join(" ")
+}
+
+fn problem_row(kind: &kinds::Kind) -> String {
+    let severity = kind.severity.name();
+    format!("| `{}` | Problem: {severity} | {} | {} | |\n", kind.name, kind.condition, next_step(kind))
+}
+
+fn warning_row(kind: &Kind, python_texts: &[String]) -> String {
+    let is_in_python = python_texts.iter().any(|text| key_of(text) == kind.key);
+    let nodes = match kind.nodes {
+        Nodes::Seeds => "Seed",
+        Nodes::Peers => "Peer",
+        Nodes::All => "Seed, peer",
+        Nodes::PythonMembers => "Python",
+    };
+    let python = if is_in_python && kind.nodes != Nodes::PythonMembers { ", Python" } else { "" };
     let delay = if kind.is_urgent { " This warning appears without the 5 s delay." } else { "" };
     let doctor = if kind.fails_doctor { "" } else { " `coterie doctor` does not fail for it." };
     let detail = match kind.detail {
         Detail::Public => "Yes".to_owned(),
         Detail::PublicOnSeeds => "Of a seed".to_owned(),
         Detail::Private => "No".to_owned(),
-        Detail::Replaced(clause) => format!("No. They see \"{clause}\""),
+        Detail::Replaced(clause) => format!("No. Readers see \"{clause}\""),
     };
-    format!("| {} | {}{delay}{doctor} | {} | {detail} |\n", kind.key, kind.meaning, kind.remedy)
+    format!(
+        "| {} | {nodes}{python} | {}{delay}{doctor} | {} | {detail} |\n",
+        kind.key, kind.meaning, kind.remedy
+    )
 }
 
 #[test]
-fn tables_of_warnings_match_the_declarations() {
-    let table = |nodes| {
-        let rows = warnings::ALL.iter().filter(|kind| kind.nodes == nodes).map(|kind| warning_row(kind));
-        format!("| Key | Meaning | Remedy | Detail |\n|---|---|---|---|\n{}", rows.collect::<String>())
-    };
-    let [seeds, peers, all, python] =
-        [Nodes::Seeds, Nodes::Peers, Nodes::All, Nodes::PythonMembers].map(table);
-    let is_shared =
-        |key: &&str| warnings::ALL.iter().any(|it| it.key == *key && it.nodes != Nodes::PythonMembers);
+fn table_of_problems_and_warnings_matches_the_declarations() {
     let texts = python_texts();
-    let shared: String =
-        texts.iter().map(|it| key_of(it)).filter(is_shared).map(|key| format!("- {key}\n")).collect();
-    check_generated(
-        "docs/reference/health.md",
-        &format!(
-            "### Seeds\n\n{seeds}\n### Peers\n\n{peers}\n### All nodes\n\n{all}\n### Python members\n\n{python}\n\
-             A Python member also reports these warnings of a peer. Its log has the details, in other words.\n\n{shared}"
-        ),
-    );
-}
-
-#[test]
-fn table_of_problems_matches_the_declarations() {
-    let rows = kinds::ALL.map(|kind| {
-        let (severity, condition) = (kind.severity.name(), kind.condition.trim_end_matches('.'));
-        format!("| `{}` | {severity} | {condition} |\n", kind.name)
-    });
-    let table = format!("| Kind | Severity | Listed while |\n|---|---|---|\n{}", rows.concat());
-    check_generated("docs/reference/problems.md", &table);
+    let mut table =
+        "| Kind or key | Source | Meaning | Remedy | Public detail |\n|---|---|---|---|---|\n".to_owned();
+    table.extend(kinds::ALL.map(problem_row));
+    for nodes in [Nodes::Seeds, Nodes::All, Nodes::Peers, Nodes::PythonMembers] {
+        let raised = warnings::ALL.iter().filter(|kind| kind.nodes == nodes);
+        table.extend(raised.map(|kind| warning_row(kind, &texts)));
+    }
+    check_generated(PAGE, &table);
 }
 
 #[test]
