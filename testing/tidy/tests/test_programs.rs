@@ -70,7 +70,7 @@ fn every_feature_is_tested_for_each_change() {
     let mut without_quick_test = BTreeSet::new();
     for row in table.lines().filter(|line| line.starts_with("| ") && !line.ends_with("| Tests |")) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
-        let [.., feature, _, tests] = cells[..] else { panic!("too few cells: {row}") };
+        let [feature, .., tests] = cells[..] else { panic!("too few cells: {row}") };
         if !tests.split('`').any(|name| quick.contains(name)) {
             without_quick_test.insert(feature);
         }
