@@ -239,7 +239,7 @@ impl Simulation {
         match host {
             Host::Peer(index) => {
                 if let Some(core) = self.peers[index].core.take() {
-                    let saved = self.plan.swarm.saves_views.then(|| core.view_to_save()).flatten();
+                    let saved = self.view_savers.remove(&index).then(|| core.view_to_save()).flatten();
                     self.saved_views.extend(saved.map(|saved| (index, saved)));
                     self.tally.marks.add_counters(core.counters());
                 }

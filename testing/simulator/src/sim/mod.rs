@@ -39,7 +39,7 @@ mod versions;
 mod witnesses;
 mod workers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -101,6 +101,8 @@ pub struct Simulation {
     statements: Statements,
     /// The last complete view of each peer that has ended, if the plan saves views.
     saved_views: BTreeMap<usize, coterie_peer::core::SavedView>,
+    /// The peers whose running program saves its view.
+    view_savers: BTreeSet<usize>,
     checker: Checker,
     tally: RunTally,
     phase: RunPhase,
@@ -131,6 +133,7 @@ impl Simulation {
             workers: Workers::default(),
             statements: Statements::default(),
             saved_views: BTreeMap::new(),
+            view_savers: BTreeSet::new(),
             checker,
             tally: RunTally::default(),
             phase: RunPhase::Chaos,

@@ -60,6 +60,10 @@ impl Simulation {
         let wrong_unit = self.plan.injected_bug == Some(InjectedBug::ClockTooFast) && index == 0;
         let drift = if wrong_unit { 999_000_000 } else { drift };
         let host = Host::Peer(index);
+        // An older program lacks parts of the catalog, and no release with such a version has a state directory.
+        if self.plan.swarm.saves_views && config.max_version.supports(coterie_common::Feature::ConsulFields) {
+            self.view_savers.insert(index);
+        }
         let mut core = Peer::new(host.address(), config, rng_seed);
         if let Some(saved) = self.saved_views.get(&index) {
             core.resume_from(saved.clone());

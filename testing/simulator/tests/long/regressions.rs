@@ -295,3 +295,9 @@ fn lent_shard_returns_when_a_mark_ends() {
 fn lossy_member_gets_a_longer_ballot() {
     run_pinned("lossy_member_gets_a_longer_ballot");
 }
+
+/// A peer whose program has no services restarts as one that has them. It must not inherit the first one's empty catalog.
+#[test]
+fn older_program_saves_no_view() {
+    run_pinned("older_program_saves_no_view");
+}
