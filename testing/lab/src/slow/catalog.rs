@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 
+use coterie_common::base::log_event::hex;
 use serde_json::{Value, json};
 
 use super::api::Api;
 use super::cluster::{Cluster, NEAR, SETUP_TIMEOUT};
 use super::pace::Timer;
-use super::point::{CATALOG_BYTES, System};
+use super::point::{CATALOG_BYTES, Case, System};
 use crate::tool::run;
 use crate::within;
 
@@ -36,6 +37,44 @@ fn random_texts(count: usize, length: usize) -> io::Result<Vec<String>> {
     Ok(bytes.chunks(length).map(|text| String::from_utf8_lossy(text).into_owned()).collect())
 }
 
+/// Returns `count` random hexadecimal digits.
+fn random_digits(count: usize) -> io::Result<String> {
+    let mut bytes = vec![0; count / 2];
+    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    Ok(hex(&bytes))
+}
+
+/// Returns the metadata of each instance of `service`, as a deployment on Kubernetes would write it. The instances share
+/// a build, and differ in their pods and hosts. It is as large as the random metadata.
+pub(super) fn realistic_metadata(service: &str) -> io::Result<Vec<Value>> {
+    let (commit, digest, replica_set) = (random_digits(40)?, random_digits(64)?, random_digits(10)?);
+    let of_instance = |number: usize| {
+        let zone = ["a", "b", "c"][number % 3];
+        Ok(json!({
+            "commit": commit,
+            "environment": "production",
+            "host": format!("node-{}.eu-west-1{zone}.internal", random_digits(8)?),
+            "image": format!("example.com/shop/{service}@sha256:{digest}"),
+            "instance_id": format!("i-{}", random_digits(16)?),
+            "metrics_path": "/metrics",
+            "namespace": "shop-production",
+            "pod": format!("{service}-{replica_set}-{}", random_digits(6)?),
+            "pod_uid": random_digits(32)?,
+            "protocol": "http2",
+            "region": "eu-west-1",
+            "started_at": format!("2026-03-14T09:{:02}:{:02}Z", number / 4, number * 37 % 60),
+            "team": "checkout-and-payments",
+            "version": "2.9.3",
+            "zone": format!("eu-west-1{zone}"),
+        }))
+    };
+    (0..INSTANCES).map(of_instance).collect()
+}
+
+pub(super) fn random_metadata() -> io::Result<Vec<Value>> {
+    Ok(random_texts(INSTANCES, METADATA_BYTES)?.into_iter().map(|text| json!({ "data": text })).collect())
+}
+
 /// Starts the peers that own the catalog, and waits until `seed` has it. Returns the API of a peer without instances.
 pub(super) fn fill(cluster: &mut Cluster, seed: usize) -> io::Result<Api> {
     let writer = cluster.add(NEAR, &[])?;
@@ -45,10 +84,11 @@ pub(super) fn fill(cluster: &mut Cluster, seed: usize) -> io::Result<Api> {
         timer.wait_for("the catalog", || Ok(cluster.nodes[seed].api.instances(name)? == INSTANCES))
     };
     for name in &services {
-        let texts = random_texts(INSTANCES, METADATA_BYTES)?;
+        let meta =
+            if cluster.case == Case::RealisticSite { realistic_metadata(name) } else { random_metadata() }?;
         let define = |number: usize| {
             let id = format!("i{number:03}");
-            json!({ "name": name, "id": id, "port": 20_000 + number, "meta": { "data": texts[number] } })
+            json!({ "name": name, "id": id, "port": 20_000 + number, "meta": meta[number] })
         };
         cluster.add(NEAR, &(0..INSTANCES).map(define).collect::<Vec<Value>>())?;
         // Peers that start together may resend their records, which would make the log larger than the catalog.

@@ -70,7 +70,7 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     pub(super) lab: Lab,
     pub(super) system: System,
-    case: Case,
+    pub(super) case: Case,
     pub(super) program: PathBuf,
     logs: PathBuf,
     /// The names of the nodes that were killed before any removal.

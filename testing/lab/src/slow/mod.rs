@@ -53,7 +53,11 @@ pub struct SlowArgs {
     #[arg(long, value_delimiter = ',', default_value = "coterie,coterie-secure,consul")]
     systems: Vec<System>,
     /// Cases to measure
-    #[arg(long, value_delimiter = ',', default_value = "leader,follower,seeds,peers,site,entries,snapshot")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "leader,follower,seeds,peers,site,realistic-site,entries,snapshot"
+    )]
     cases: Vec<Case>,
     /// Round trips of the distant nodes, in ms
     #[arg(long, value_name = "MS", value_delimiter = ',', default_value = "1,50,120,250,400", value_parser = value_parser!(u32).range(1..=5_000))]
@@ -133,7 +137,7 @@ fn points(args: &SlowArgs) -> Vec<Point> {
         let sweep = match case {
             _ if case.is_distant() => args.round_trips.clone(),
             _ if !args.rates.is_empty() => args.rates.clone(),
-            Case::Site => [&[0], &SITE_RATES[..]].concat(),
+            _ if case.is_site() => [&[0], &SITE_RATES[..]].concat(),
             _ => [&[0], &SEED_RATES[..]].concat(),
         };
         for at in sweep.into_iter().map(|at| (at > 0).then_some(at)) {
@@ -144,17 +148,15 @@ fn points(args: &SlowArgs) -> Vec<Point> {
     let is_extra = |point: &Point| point.system == System::Consul && !point.case.is_distant();
     let mut points: Vec<Point> = points.into_iter().filter(|it| !is_extra(it) || it.at.is_some()).collect();
     // The sites start first and last, so that their bursts of work stay away from the distant clusters.
-    points.sort_by_key(|it| {
-        (is_extra(it), it.case.is_distant(), (it.case == Case::Site) == is_extra(it), it.at)
-    });
+    points.sort_by_key(|it| (is_extra(it), it.case.is_distant(), it.case.is_site() == is_extra(it), it.at));
     points
 }
 
 /// Returns the number of jobs that a point counts as. A job needs about a tenth of a processor.
 fn weight(point: Point) -> usize {
     match (point.case, point.system) {
-        (Case::Site, System::Consul) => 10,
-        (Case::Site, _) => 3,
+        (Case::Site | Case::RealisticSite, System::Consul) => 10,
+        (Case::Site | Case::RealisticSite, _) => 3,
         (Case::Entries | Case::Snapshot, System::Consul) => 2,
         (case, _) if case.is_distant() && point.at < Some(distant::SHORT_ROUND_TRIP_MS) => 2,
         _ => 1,
@@ -220,7 +222,7 @@ fn measure(program: &Path, logs: &Path, result: &mut Measurement) -> io::Result<
     let mut cluster = Cluster::form(result.point, program, logs)?;
     match result.point.case {
         Case::Leader | Case::Follower | Case::Seeds | Case::Peers => distant::measure(&mut cluster, result),
-        Case::Site => narrow::measure_site(&mut cluster, result),
+        Case::Site | Case::RealisticSite => narrow::measure_site(&mut cluster, result),
         Case::Entries | Case::Snapshot => narrow::measure_catch_up(&mut cluster, result),
     }
 }

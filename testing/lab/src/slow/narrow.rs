@@ -24,7 +24,7 @@ const SHORT_TRANSFER: f64 = 3.0;
 
 /// Starts a timer whose limit is well above the point's target.
 fn transfer_timer(point: Point) -> Timer {
-    let factor = if point.case == Case::Site { 1.75 } else { 4.0 };
+    let factor = if point.case.is_site() { 1.75 } else { 4.0 };
     Timer::start(Duration::from_secs_f64(factor * point.link_seconds() + 40.0))
 }
 

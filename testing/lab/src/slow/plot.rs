@@ -30,6 +30,7 @@ pub(super) fn render(all: &Measurements) -> [(&'static str, String); 2] {
         Case::DISTANT.iter().flat_map(|&case| case.quantities().iter().map(move |&it| (case, it))).collect();
     let narrow = [
         (Case::Site, Quantity::Start),
+        (Case::RealisticSite, Quantity::Start),
         (Case::Site, Quantity::Return),
         (Case::Site, Quantity::ReturnReceived),
         (Case::Entries, Quantity::CatchUp),

@@ -48,6 +48,8 @@ pub(super) enum Case {
     Peers,
     /// 40 peers start behind a narrow link, and return after a cut
     Site,
+    /// The same with a catalog of equal size, whose metadata is typical and not random
+    RealisticSite,
     /// A seed catches up behind a narrow link, from log entries
     Entries,
     /// The same from a snapshot
@@ -62,13 +64,18 @@ impl Case {
         Case::DISTANT.contains(&self)
     }
 
+    pub(super) fn is_site(self) -> bool {
+        matches!(self, Case::Site | Case::RealisticSite)
+    }
+
     pub(super) fn title(self) -> &'static str {
         match self {
             Case::Leader => "Distant leader",
             Case::Follower => "Distant follower",
             Case::Seeds => "All seeds distant",
             Case::Peers => "Distant peers",
-            Case::Site => "40 peers",
+            Case::Site => "40 peers, random catalog",
+            Case::RealisticSite => "40 peers, realistic catalog",
             Case::Entries => "Seed, by entries",
             Case::Snapshot => "Seed, by snapshot",
         }
@@ -79,7 +86,7 @@ impl Case {
         use Quantity::{CatchUp, Death, Join, Received, Registration, Return, ReturnReceived, Start};
         match self {
             Case::Leader | Case::Follower | Case::Seeds | Case::Peers => &[Registration, Join, Death],
-            Case::Site => &[Start, Received, Return, ReturnReceived],
+            Case::Site | Case::RealisticSite => &[Start, Received, Return, ReturnReceived],
             Case::Entries | Case::Snapshot => &[CatchUp, Received],
         }
     }
@@ -156,7 +163,7 @@ pub(super) struct Point {
 impl Point {
     /// Returns the seconds that a narrow link needs for one catalog per node behind it, without packet headers.
     pub(super) fn link_seconds(self) -> f64 {
-        let copies = if self.case == Case::Site { SITE_PEERS } else { 1 };
+        let copies = if self.case.is_site() { SITE_PEERS } else { 1 };
         self.at.map_or(0.0, |kbits| (copies * CATALOG_BYTES * 8) as f64 / (f64::from(kbits) * 1e3))
     }
 }

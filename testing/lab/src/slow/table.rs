@@ -9,7 +9,7 @@ pub(super) fn render(all: &Measurements) -> String {
     let systems: BTreeSet<System> = all.keys().map(|point| point.system).collect();
     let titles: Vec<&str> = systems.iter().map(|system| system.title()).collect();
     let mut text = format!("Each cell shows: {}. A bold value misses its target.\n", titles.join(" / "));
-    for cases in [&Case::DISTANT[..], &[Case::Site], &[Case::Entries, Case::Snapshot]] {
+    for cases in [&Case::DISTANT[..], &[Case::Site, Case::RealisticSite], &[Case::Entries, Case::Snapshot]] {
         let columns: BTreeSet<_> = all.keys().filter(|it| cases.contains(&it.case)).map(|it| it.at).collect();
         if columns.is_empty() {
             continue;

@@ -2,7 +2,7 @@ use super::point::Quantity::{self, CatchUp, Registration, ReturnReceived, Start}
 use super::point::System::{self, Consul, Coterie, CoterieSecure};
 use super::point::{Case, Measurement, Measurements, Point};
 use super::targets::{Verdict, judge};
-use super::{load, plot, table};
+use super::{catalog, load, plot, table};
 
 fn finished(case: Case, at: Option<u32>, system: System, values: &[(Quantity, f64)]) -> Measurement {
     let values = values.iter().copied().collect();
@@ -93,4 +93,16 @@ fn later_result_replaces_the_stored_one() {
     std::fs::write(&file, lines.join("\n")).unwrap();
     let values: Vec<_> = load(file.path()).unwrap().values().map(|it| it.get(Registration)).collect();
     assert_eq!(values, [Some(0.5)]);
+}
+
+#[test]
+fn both_catalogs_have_the_same_size() {
+    let sizes = |all: Vec<serde_json::Value>| {
+        let parse = |it| serde_json::from_value::<coterie_common::Tags>(it).unwrap();
+        all.into_iter().map(|it| coterie_common::wire::codec::to_bytes(&parse(it)).len()).collect::<Vec<_>>()
+    };
+    assert_eq!(
+        sizes(catalog::realistic_metadata("app0").unwrap()),
+        sizes(catalog::random_metadata().unwrap())
+    );
 }
