@@ -127,11 +127,12 @@ impl Mixed {
         for node in &running {
             wait_until("the peers' instances", || self.health_at(*node, "queue?instance_tag=blue") == peers);
         }
+        let serving: BTreeSet<_> = self.serving_peers().iter().map(ToString::to_string).collect();
         let mut owners = Vec::new();
-        wait_until("the running peers to share all shards", || {
+        wait_until("the serving peers to share all shards", || {
             owners = self.owners_at(running[0]);
             let addresses: BTreeSet<_> = owners.iter().filter_map(|it| it["address"].as_str()).collect();
-            addresses.into_iter().eq(peers.keys())
+            addresses.into_iter().eq(&serving)
                 && owners.iter().all(|owner| owner["releasing"] == false)
                 && running.iter().all(|node| self.owners_at(*node) == owners)
         });

@@ -5,6 +5,7 @@
 //! peer then serves Consul's API and DNS, exchanges broadcasts, and is upgraded with its registrations file.
 //! If the release has a history and service files, the seeds keep that history, and that peer also goes back to the release.
 //! Two Python members then stay through the upgrade too. They need `python3` with `cryptography`.
+//! If the release has operators' tokens, an operator drains one peer before the upgrade, and ends that drain after it.
 //!
 //! The tests need the releases' `coterie` programs in variables such as `COTERIE_PROGRAM_E5BB60FF`.
 //! `.ci/full upgrade` builds and tests the last release, and `.ci/search old_upgrades` the earlier ones.
@@ -24,7 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use coterie::{LocalMember, Tags, View};
-use coterie_common::Version;
+use coterie_common::{Address, Version};
 use coterie_local_cluster::Layout;
 use coterie_test_support as common;
 use serde_json::Value;
@@ -122,6 +123,8 @@ struct Mixed {
     /// The peer that serves Consul's API and DNS.
     agent: Option<usize>,
     python: Vec<PythonMember>,
+    /// The peer that an operator has drained.
+    drained: Option<usize>,
 }
 
 impl Mixed {
@@ -169,6 +172,7 @@ impl Mixed {
             owners: Vec::new(),
             agent: None,
             python: Vec::new(),
+            drained: None,
         };
         if has_shards {
             mixed.add_agent();
@@ -233,6 +237,16 @@ impl Mixed {
         (0..self.cluster.cluster.nodes.len()).filter(|node| self.cluster.cluster.is_alive(*node)).collect()
     }
 
+    /// Returns the addresses of the peers that are running and not drained, in order.
+    fn serving_peers(&mut self) -> Vec<Address> {
+        let running = self.running();
+        let peers = self.cluster.peers().into_iter();
+        let serving = peers.filter(|peer| running.contains(peer) && self.drained != Some(*peer));
+        let mut addresses: Vec<_> = serving.map(|peer| self.cluster.address(peer)).collect();
+        addresses.sort();
+        addresses
+    }
+
     /// Records the view of every running node. Returns their epochs, with `None` for a node that serves none yet.
     fn read_views(&mut self) -> Vec<Option<u64>> {
         let running = self.running();
@@ -272,13 +286,11 @@ impl Mixed {
         self.write(1);
     }
 
-    /// Waits until every running node lists each running peer as an instance, and names the same one as the leader.
+    /// Waits until every running node lists each serving peer as an instance, and names the same one as the leader.
     fn wait_for_services_and_leader(&mut self) -> Value {
         let running = self.running();
-        let peers = self.cluster.peers().into_iter().filter(|peer| running.contains(peer));
-        let mut peers: Vec<_> = peers.map(|peer| self.cluster.address(peer)).collect();
-        peers.sort();
-        let peers: Vec<Value> = peers.iter().map(|address| address.to_string().into()).collect();
+        let peers: Vec<Value> =
+            self.serving_peers().iter().map(|address| address.to_string().into()).collect();
         let read = |node: &usize, path| {
             serde_json::from_str::<Value>(&get(http_address(&self.cluster, *node), path).2).unwrap()
         };
@@ -345,6 +357,9 @@ fn upgrade_from(release: Release, secure: bool) {
     let mut mixed = Mixed::start(release, secure);
     // If the release has the latest version, `coterie upgrade` changes nothing, and the seeds can always go back.
     let raises_version = release.version < Version::LATEST;
+    if release.version >= Version::SEVENTH {
+        mixed.drain_as_operator();
+    }
     // With leases, a loaded leader may lose its lease. Without them, nothing may end its leadership.
     let leader = (mixed.has_services && !secure).then(|| mixed.wait_for_services_and_leader());
     let ids: Vec<_> = mixed.writers.iter().map(LocalMember::id).collect();
@@ -451,6 +466,7 @@ fn upgrade_from(release: Release, secure: bool) {
         mixed.check_broadcasts(agent);
         mixed.upgrade_agent(agent);
     }
+    mixed.end_drain_as_operator();
 
     // Old and new nodes still detect a death together.
     let dead = mixed.cluster.address(old_peer);

@@ -1,4 +1,4 @@
-//! The checks of operators' tokens, the history and the list of problems beside nodes and commands of 0.3.0.
+//! The checks of operators' tokens, the history and the list of problems beside nodes and commands of 0.3.0 and 0.4.0.
 
 use std::path::Path;
 use std::process::Command;
@@ -23,13 +23,62 @@ impl Mixed {
         format!("seed_{}_{}.key", self.cluster.ip, self.cluster.address(0).port())
     }
 
+    /// Runs a command of `program`, which must succeed. Returns its output.
+    fn succeed(&self, program: &Path, args: &str) -> String {
+        let (is_done, text) = self.run(program, args);
+        assert!(is_done, "{args}: {text}");
+        text
+    }
+
+    /// Returns the option with which a command uses the token of `operator`, if the cluster is secure.
+    fn token_option(&self, operator: &str) -> String {
+        if self.cluster.cluster.layout.secure {
+            format!(" --token-file {operator}.token")
+        } else {
+            String::new()
+        }
+    }
+
+    /// With the release's program, creates the tokens of two operators, drains a peer as one, and revokes the other's.
+    pub(crate) fn drain_as_operator(&mut self) {
+        if self.cluster.cluster.layout.secure {
+            let key = self.key_file();
+            for name in ["alice", "bob"] {
+                let create =
+                    format!("token --key-file {key} --name {name} --drain --backup --to {name}.token");
+                self.succeed(&self.old, &create);
+                self.succeed(&self.old, &format!("members --token-file {name}.token"));
+            }
+            wait_until("the record of bob's token", || self.succeed(&self.old, "tokens").contains("bob"));
+            self.succeed(&self.old, "revoke --name bob");
+        }
+        let peer = self.cluster.peers()[1];
+        let (address, token) = (self.cluster.address(peer), self.token_option("alice"));
+        self.succeed(&self.old, &format!("drain {address} --resign --reason new-disk{token}"));
+        self.drained = Some(peer);
+    }
+
+    /// Checks that the drain has kept its reason, and each token its rights. The peer then takes work again.
+    pub(crate) fn end_drain_as_operator(&mut self) {
+        let Some(peer) = self.drained.take() else { return };
+        let (address, token) = (self.cluster.address(peer), self.token_option("alice"));
+        for program in [&self.old, &self.new] {
+            let members = self.succeed(program, &format!("members{token}"));
+            assert!(members.contains("new-disk"), "{members}");
+            self.succeed(program, &format!("backup save upgraded.backup{token}"));
+        }
+        if self.cluster.cluster.layout.secure {
+            let (is_done, text) =
+                self.run(&self.new, &format!("drain {address} --undo --token-file bob.token"));
+            assert!(!is_done && text.contains("revoked"), "{text}");
+        }
+        self.succeed(&self.new, &format!("drain {address} --undo{token}"));
+        self.wait_for_agreement();
+    }
+
     /// Checks that an operator's token gives no rights at an old program, and that old commands read what it has done.
     fn check_operator_token(&self, old_peer: usize) {
-        let succeed = |program, args: &str| {
-            let (is_done, text) = self.run(program, args);
-            assert!(is_done, "{args}: {text}");
-            text
-        };
+        let succeed = |program, args: &str| self.succeed(program, args);
         let key = self.key_file();
         succeed(&self.new, &format!("token --key-file {key} --name alice --drain --backup --to alice.token"));
         succeed(&self.new, "backup save alice.backup --token-file alice.token");
