@@ -17,6 +17,11 @@ use crate::base::binary::{MalformedError, from_bytes, to_bytes};
 pub struct Extensions(BTreeMap<u8, Vec<u8>>);
 
 impl Extensions {
+    /// Returns whether no tag has a value.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Sets the value of `tag`.
     pub fn insert<T: Serialize>(&mut self, tag: u8, value: &T) {
         self.0.insert(tag, to_bytes(value));

@@ -33,9 +33,10 @@ impl Warnings {
     /// Raises or updates `warning`, or clears it if `detail` is `None`. The latest detail applies.
     #[inline]
     pub fn set(&mut self, now: Instant, warning: impl Into<Warning>, detail: Option<String>) {
-        // A healthy node clears each of its warnings in every step.
-        if detail.is_some() || !self.all.is_empty() {
-            self.update(now, warning.into(), detail);
+        // A node clears each of its absent warnings in every step.
+        let warning = warning.into();
+        if detail.is_some() || self.all.iter().any(|it| it.warning.key == warning.key) {
+            self.update(now, warning, detail);
         }
     }
 

@@ -2,7 +2,6 @@
 
 mod instances;
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use coterie_common::history::{
@@ -149,11 +148,11 @@ impl Registry {
         if let Some((event, cause)) = of_cluster {
             recorder.push(EventKind::Cluster(event), cause, &[]);
         }
-        let (has_exits, exits) =
-            (self.version.supports(Feature::ProvedExits), LazyCell::new(|| entry.exits()));
+        let has_exits = !entry.extensions.is_empty() && self.version.supports(Feature::ProvedExits);
+        let exits = has_exits.then(|| entry.exits());
         for_each_member_event(body, outcome, |member, event| {
-            if matches!(event, MemberEvent::Died(..) | MemberEvent::Replaced)
-                && has_exits
+            if let Some(exits) = &exits
+                && matches!(event, MemberEvent::Died(..) | MemberEvent::Replaced)
                 && let Some(witness) = exits.get(&member)
             {
                 recorder.push_member(member, MemberEvent::ExitProved(*witness), body);
