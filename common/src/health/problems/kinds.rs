@@ -1,4 +1,4 @@
-//! The kinds of problem. The table in `docs/reference/problems.md` is generated from them.
+//! The kinds of problem. The table in `docs/reference/health.md` is generated from them.
 
 use crate::wire::message::Severity::{self, Note, Outage, Warning};
 
