@@ -4,6 +4,7 @@
 //! A log outlives the program that wrote it, so the files in `stored/` are never rewritten. A new format gets the next
 //! number and its own files.
 
+mod eighth_version;
 mod fifth_version;
 mod seventh_version;
 mod sixth_version;
@@ -201,7 +202,7 @@ fn entry_encoding_is_unchanged() {
         fifth_version_entries(),
         sixth_version_entries(),
         seventh_version::notes(),
-        vec![Entry::new(Body::SeedRemoveKeepingTokens(SeedId(3)))],
+        eighth_version::entries(),
     ]
     .concat();
     assert_eq!(entries.len(), released.lines().count());

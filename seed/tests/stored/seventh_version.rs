@@ -41,8 +41,21 @@ pub(super) fn notes() -> Vec<Entry> {
     notes.map(|note| Entry::new(Body::Note(Box::new(note)))).into()
 }
 
+pub(super) fn death(dead: MemberId) -> Body {
+    Body::Deaths(vec![DeathRecord {
+        dead,
+        ballot: sixth_version::BALLOT,
+        votes: sixth_version::votes(Subject::Death(dead), Finding::Refused),
+        found_at: BTreeMap::new(),
+        cause: Cause::Absent,
+        reporter: None,
+        jurors: Vec::new(),
+        stages: Stages::default(),
+    }])
+}
+
 /// Returns a registry with every kind of state that version 7 adds.
-fn seventh_version_registry() -> Registry {
+pub(super) fn seventh_version_registry() -> Registry {
     let mut registry = sixth_version_registry();
     let first = registry.applied() + 1;
     let [kept, dead] = [(6006, first + 1), (6007, first + 2)]
@@ -60,16 +73,6 @@ fn seventh_version_registry() -> Registry {
         released: Vec::new(),
     };
     let failed = FailingCandidacies { candidacies: Vec::new(), declined: Vec::new(), failed: vec![2] };
-    let death = DeathRecord {
-        dead,
-        ballot: sixth_version::BALLOT,
-        votes: sixth_version::votes(Subject::Death(dead), Finding::Refused),
-        found_at: BTreeMap::new(),
-        cause: Cause::Absent,
-        reporter: None,
-        jurors: Vec::new(),
-        stages: Stages::default(),
-    };
     let bodies = [
         Body::Upgrade(Version::SEVENTH),
         join(6006),
@@ -80,7 +83,7 @@ fn seventh_version_registry() -> Registry {
         record(kept, 2, Record::FailingShardGroups(Box::new(failed))),
         claimed(OwnAction::Update(TagUpdate { member: kept, after: Epoch(first + 1), tags })),
         claimed(OwnAction::Services(ServiceUpdate::new(kept, 1, advertisement))),
-        Body::Deaths(vec![death]),
+        death(dead),
     ];
     for (index, entry) in (first..).zip(bodies.map(Entry::new).into_iter().chain(notes())) {
         let outcome = registry.apply(index, &entry.with_timestamp(Timestamp::from_micros(index)));

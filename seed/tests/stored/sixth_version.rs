@@ -10,7 +10,7 @@ use coterie_common::{Certainty, ConsulFields, Health, InstanceChanges, ServiceIn
 
 use super::*;
 
-const CLUSTER: ClusterId = ClusterId([0xab; 16]);
+pub(super) const CLUSTER: ClusterId = ClusterId([0xab; 16]);
 pub(super) const BALLOT: BallotId = BallotId { term: 2, number: 6 };
 
 /// The key of the only voter, and of each member.

@@ -12,7 +12,7 @@
 //! [`Message::version`] for each new message. Every change to the rules of the registry needs a new version too. List
 //! each addition as a [`Feature`].
 //!
-//! The versions up to [`Version::SEVENTH`] are frozen, so new messages and entries go into version 8. A new feature adds
+//! The versions up to [`Version::EIGHTH`] are frozen, so new messages and entries go into version 9. A new feature adds
 //! one variant to `SessionMessage`, which wraps an enum of the feature's messages. Each new struct ends with
 //! [`Extensions`], so that it can gain optional fields.
 //!
@@ -51,7 +51,7 @@ impl Version {
     pub const SIXTH: Version = Version(6);
     /// The highest version of release 0.4.0.
     pub const SEVENTH: Version = Version(7);
-    /// The version of release 0.5.0. It is not frozen yet.
+    /// The highest version of release 0.5.0.
     pub const EIGHTH: Version = Version(8);
     /// The highest version that this program supports.
     pub const LATEST: Version = Version::EIGHTH;

@@ -105,6 +105,13 @@ mod tests {
     }
 
     #[test]
+    fn released_record_reads_back() {
+        let record = Record::parse(include_str!("format-1.txt")).unwrap();
+        let [(Duration::ZERO, statement)] = &record.exits[..] else { panic!("{record:?}") };
+        assert!(statement.is_authentic(true) && statement.member.address.port() == 16_002, "{statement}");
+    }
+
+    #[test]
     fn statement_replaces_the_one_for_its_address() {
         let mut record = Record::default();
         for (millis, port) in [(1, 1), (2, 2), (3, 1)] {
