@@ -43,13 +43,14 @@ struct Recorder<'a> {
 impl Recorder<'_> {
     /// Adds an event. `subjects` are the keys under which the member's claim about it can be, in order.
     fn push(&mut self, kind: EventKind, cause: EventCause, subjects: &[&str]) {
-        let mut event = HistoryEvent { kind, cause, claim: None, actor: self.actor.clone() };
-        if let Some(OwnRequest { claims, .. }) = self.request
-            && claims.is_valid()
-        {
-            event.claim = subjects.iter().find_map(|subject| claims.get(subject)).cloned();
-        }
-        self.history.push(self.moment, &event);
+        let (claim, actor) = (self.claim(subjects), self.actor.clone());
+        self.history.push(self.moment, &HistoryEvent { kind, cause, claim, actor });
+    }
+
+    #[inline]
+    fn claim(&self, subjects: &[&str]) -> Option<String> {
+        let claims = self.request.map(|request| &request.claims).filter(|claims| claims.is_valid())?;
+        subjects.iter().find_map(|subject| claims.get(subject)).cloned()
     }
 
     fn push_member(&mut self, member: MemberId, event: MemberEvent, body: &Body) {
@@ -63,7 +64,10 @@ impl Recorder<'_> {
             (_, Body::Revoke(_)) => EventCause::Operator,
             _ => EventCause::Seeds,
         };
-        self.push(EventKind::Member(member, event), cause, &[Claims::MEMBER]);
+        // Every join comes here. `push` would copy the kind, which is large.
+        let (claim, actor) = (self.claim(&[Claims::MEMBER]), self.actor.clone());
+        let event = HistoryEvent { kind: EventKind::Member(member, event), cause, claim, actor };
+        self.history.push(self.moment, &event);
     }
 }
 
