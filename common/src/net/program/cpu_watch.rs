@@ -198,7 +198,9 @@ pub mod fuzz {
     /// quota, a period and two samples of `cpu.stat`. Panics if an invariant is violated.
     pub fn cgroup_files(text: &str) {
         if let Some(mount) = Mount::find(text).filter(|mount| mount.root.has_root()) {
-            assert!(mount.directories(text).iter().all(|it| it.starts_with(&mount.directory)));
+            let is_inside =
+                |it: &PathBuf| it.strip_prefix(&mount.directory).is_ok_and(|rest| !rest.starts_with(".."));
+            assert!(mount.directories(text).iter().all(is_inside));
         }
         let [limit, period, earlier, later] = text.split('\0').collect::<Vec<_>>()[..] else { return };
         for is_v1 in [false, true] {
