@@ -1046,7 +1046,65 @@ fn eighth_version() -> Vec<Message> {
     ];
     let mesh = Message::Mesh(MeshMessage::Exit(report(Witness::Successor(at(2)))));
     let exits = sessions.map(|it| Message::Session(SessionMessage::Exit(it)));
-    exits.into_iter().chain([mesh]).chain(token_record_messages()).collect()
+    exits.into_iter().chain([mesh]).chain(token_record_messages()).chain(extended_messages()).collect()
+}
+
+/// Returns the messages of version 7 to which release 0.5.0 adds extensions. A reader ignores one that it cannot decode,
+/// so only these bytes would show a change.
+fn extended_messages() -> [Message; 2] {
+    use coterie_common::wire::message::{
+        Affected, IdleShards, LateGrant, MonitorMessage, Observations, Problem, ProblemList, ProblemMessage,
+        SeedReport, Severity, Verdicts,
+    };
+
+    let (member, moment) =
+        (MemberId { address: at(2), incarnation: Incarnation(3) }, Timestamp::from_micros(4));
+    let mut problem = Problem {
+        kind: "a".to_owned(),
+        key: "b".to_owned(),
+        severity: Severity::Note,
+        since: None,
+        subject: String::new(),
+        names: Vec::new(),
+        count: 0,
+        summary: String::new(),
+        detail: String::new(),
+        next_step: String::new(),
+        extensions: Default::default(),
+    };
+    problem.set_cause("c");
+    let mut list = ProblemList { problems: vec![problem], ..ProblemList::default() };
+    let idle = IdleShards {
+        without_lease: 5,
+        owners: Affected { count: 6, first: vec![at(7)] },
+        failing: 8,
+        first_failing: vec![9],
+        extensions: Default::default(),
+    };
+    list.set_verdicts(&Verdicts {
+        failing_elections: ["d".to_owned()].into(),
+        idle_shards: [("e".to_owned(), idle)].into(),
+        stops: [("f".to_owned(), Some("g".to_owned())), ("h".to_owned(), None)].into(),
+        last_backup: Some(moment),
+        extensions: Default::default(),
+    });
+    let ended = LateGrant { has_ended: true, is_heard: false, is_stalled: false };
+    let heard = LateGrant { has_ended: false, is_heard: true, is_stalled: false };
+    let mut report = SeedReport::default();
+    report.set_observations(&Observations {
+        is_ready: true,
+        is_steady: false,
+        reaches: [SeedId(10)].into(),
+        late: [(member, ended), (MemberId { address: at(11), ..member }, heard)].into(),
+        omits_holders: true,
+        unstarted: vec![member],
+        lost_at: vec![moment],
+        extensions: Default::default(),
+    });
+    [
+        Message::Session(SessionMessage::Problems(ProblemMessage::List(Box::new(list)))),
+        Message::Mesh(MeshMessage::Monitor(MonitorMessage::Report(Box::new(report)))),
+    ]
 }
 
 fn token_record_messages() -> [Message; 5] {

@@ -164,6 +164,7 @@ mod tests {
         let checkpoint = Checkpoint::at(&record(&[(6, 60)]), Epoch(6));
         checkpoint.write(&file).unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), format!("{} 6\n", "01".repeat(16)));
+        assert_eq!(std::fs::read_to_string(time_file(&file)).unwrap(), format!("{} 6 60\n", "01".repeat(16)));
         assert_eq!(Checkpoint::read(&file), Ok(Some(checkpoint)));
         // An earlier release advances the first file only.
         std::fs::write(&file, format!("{} 9\n", "01".repeat(16))).unwrap();
