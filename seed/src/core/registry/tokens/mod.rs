@@ -33,6 +33,9 @@ fn reject(detail: impl Into<String>) -> Result<(), Rejection> {
 impl Registry {
     /// Checks that a seed signed `token`, and that it is neither expired nor revoked at time `now`.
     pub fn check_valid(&self, token: &Token, now: Timestamp) -> Result<(), Rejection> {
+        if self.seeds.is_empty() {
+            return reject("this seed is in no running cluster yet, so it cannot check the token");
+        }
         if !self.accepts_signer_of(token) || !token.has_valid_signature() {
             return reject("the token was not signed by a seed of this cluster");
         }

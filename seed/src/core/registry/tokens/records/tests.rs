@@ -103,3 +103,10 @@ fn full_table_drops_the_first_expiry_but_no_kept_token() {
         [false, false, true]
     );
 }
+
+#[test]
+fn seed_without_a_cluster_does_not_blame_the_signer() {
+    let cluster = Cluster::at(Version::EIGHTH);
+    let rejection = Registry::default().check_valid(&cluster.reader(1), cluster.now).unwrap_err();
+    assert!(rejection.detail.contains("in no running cluster yet"), "{rejection:?}");
+}
