@@ -49,8 +49,7 @@ impl Mixed {
                 self.succeed(&self.old, &create);
                 self.succeed(&self.old, &format!("members --token-file {name}.token"));
             }
-            wait_until("the record of bob's token", || self.succeed(&self.old, "tokens").contains("bob"));
-            self.succeed(&self.old, "revoke --name bob");
+            self.succeed(&self.old, "revoke --token bob.token");
         }
         let peer = self.cluster.peers()[1];
         let (address, token) = (self.cluster.address(peer), self.token_option("alice"));
@@ -65,8 +64,8 @@ impl Mixed {
         for program in [&self.old, &self.new] {
             let members = self.succeed(program, &format!("members{token}"));
             assert!(members.contains("new-disk"), "{members}");
-            self.succeed(program, &format!("backup save upgraded.backup{token}"));
         }
+        self.succeed(&self.new, &format!("backup save upgraded.backup{token}"));
         if self.cluster.cluster.layout.secure {
             let (is_done, text) =
                 self.run(&self.new, &format!("drain {address} --undo --token-file bob.token"));

@@ -56,30 +56,42 @@ fn latest_leader(cluster: &mut TestCluster) -> (usize, u64) {
     (cluster.cluster.find(latest.get("leader")).unwrap(), latest.number("term").unwrap())
 }
 
-/// The seeds in one change of leader. Only the successor runs the other release, so every vote crosses releases.
+/// The seeds in one change of leader.
 #[derive(Clone, Copy)]
-struct Change {
+struct Change<'a> {
     leader: usize,
     term: u64,
-    voter: usize,
-    successor: usize,
+    followers: [usize; 2],
+    /// The program of the leader's release, and that of the other one.
+    programs: [&'a Path; 2],
 }
 
-impl Change {
-    /// Waits until the successor leads, and returns its term.
-    fn wait_for_successor(self, cluster: &mut TestCluster) -> u64 {
-        cluster.wait_for("another leader", 0, &[self.voter, self.successor], |_, event| {
+impl Change<'_> {
+    /// Restarts each follower with its program.
+    fn restart_followers(self, cluster: &mut TestCluster, programs: [&Path; 2]) {
+        for (seed, program) in self.followers.into_iter().zip(programs) {
+            assert_eq!(cluster.stop(seed), Some(0));
+            start_seed(cluster, seed, program);
+        }
+        assert_eq!(
+            latest_leader(cluster),
+            (self.leader, self.term),
+            "a follower's restart changed the leader"
+        );
+    }
+
+    /// Waits until a follower leads, and returns it with its term.
+    fn wait_for_successor(self, cluster: &mut TestCluster) -> (usize, u64) {
+        cluster.wait_for("another leader", 0, &self.followers, |_, event| {
             event.event == "LEADER" && event.number("term") > Some(self.term)
         });
-        let (leader, term) = latest_leader(cluster);
-        assert_eq!(leader, self.successor, "{}", cluster.stderr());
-        term
+        latest_leader(cluster)
     }
 }
 
 /// Calls `replace_leader` to pass leadership from an old seed to a new one, and again to pass it back. It must leave
-/// the leader stopped. A node that it starts runs the leader's release.
-fn in_both_directions(release: Release, replace_leader: impl Fn(&mut TestCluster, Change)) {
+/// the leader stopped.
+fn in_both_directions(release: Release, replace_leader: impl Fn(&mut TestCluster, Change<'_>)) {
     let directory = tempfile::tempdir().unwrap();
     let [old, new] = old_and_new_programs(release, directory.path());
     let layout = Layout {
@@ -93,43 +105,38 @@ fn in_both_directions(release: Release, replace_leader: impl Fn(&mut TestCluster
     cluster.start_all();
     for (from, to) in [(&old, &new), (&new, &old)] {
         let (leader, term) = latest_leader(&mut cluster);
-        // Of two followers with equal logs, a transfer goes to the higher ID. The IDs follow the addresses.
-        let mut followers = [(leader + 1) % 3, (leader + 2) % 3];
-        followers.sort_by_key(|seed| cluster.address(*seed).to_string());
-        let [voter, successor] = followers;
-        for (seed, program) in [(successor, to), (voter, from)] {
-            assert_eq!(cluster.stop(seed), Some(0));
-            start_seed(&mut cluster, seed, program);
-        }
-        assert_eq!(latest_leader(&mut cluster), (leader, term), "a follower's restart changed the leader");
-        replace_leader(&mut cluster, Change { leader, term, voter, successor });
-        // The join commits on one seed of each release.
+        let followers = [(leader + 1) % 3, (leader + 2) % 3];
+        replace_leader(&mut cluster, Change { leader, term, followers, programs: [from, to] });
+        // The successor commits a join without the former leader.
         cluster.add_peer();
         start_seed(&mut cluster, leader, from);
     }
 }
 
+/// Only the successor runs the other release, so its vote and its first join cross releases.
 fn elect_each_other(release: Release) {
     in_both_directions(release, |cluster, change| {
+        let ([successor, voter], [from, to]) = (change.followers, change.programs);
+        change.restart_followers(cluster, [to, from]);
         // The voter misses a join, so only the successor can win.
-        assert_eq!(cluster.stop(change.voter), Some(0));
+        assert_eq!(cluster.stop(voter), Some(0));
         cluster.add_peer();
         cluster.kill(change.leader);
-        cluster.start(change.voter);
-        change.wait_for_successor(cluster);
+        cluster.start(voter);
+        assert_eq!(change.wait_for_successor(cluster).0, successor, "{}", cluster.stderr());
     });
 }
 
+/// The leader chooses its successor by measured round trips, so both followers run the other release.
 fn transfer_leadership_to_each_other(release: Release) {
     in_both_directions(release, |cluster, change| {
+        change.restart_followers(cluster, [change.programs[1]; 2]);
         assert_eq!(cluster.stop(change.leader), Some(0));
-        let term = change.wait_for_successor(cluster);
+        let (successor, term) = change.wait_for_successor(cluster);
         assert_eq!(term, change.term + 1, "{}", cluster.stderr());
-        wait_until("a vote for the transfer", || {
-            [change.leader, change.voter].iter().any(|seed| has_granted_override(cluster, *seed, term))
-        });
+        wait_until("the former leader's vote", || has_granted_override(cluster, change.leader, term));
         // A vote after a crash also overrides the lease, so check that the successor accepted the leader's request.
-        let log = diagnostics(cluster, change.successor);
+        let log = diagnostics(cluster, successor);
         assert!(log.contains(&format!("Transfer Leader from: <T{}-", change.term)), "{log}");
         assert!(!log.contains("ignore transfer Leader"), "{log}");
     });
