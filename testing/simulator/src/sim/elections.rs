@@ -38,6 +38,10 @@ impl Simulation {
         }
         let start = self.peers[index].start;
         for (id, election) in self.applications.start_campaigns(index) {
+            // A stopping peer can exit in the step of an earlier request, which has ended this one too.
+            if !self.has_process(host) {
+                break;
+            }
             let election = format!("e{election}");
             self.observe(&Observed::Campaigning { peer: host.address(), id, election: &election });
             if let Some(state) = self.tamper_with_new_campaign(index, &election) {

@@ -67,6 +67,10 @@ impl Simulation {
             return;
         }
         for (id, Worker { group, shards, .. }) in self.workers.start_candidacies(index) {
+            // A stopping peer can exit in the step of an earlier request, which has ended this one too.
+            if !self.has_process(Host::Peer(index)) {
+                break;
+            }
             let group = group_name(group);
             self.observe(&Observed::JoiningGroup { peer: self.peers[index].address, id, group: &group });
             self.request(index, id, CandidacyRequest::Join { group, shards });

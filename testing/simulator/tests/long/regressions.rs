@@ -301,3 +301,9 @@ fn lossy_member_gets_a_longer_ballot() {
 fn older_program_saves_no_view() {
     run_pinned("older_program_saves_no_view");
 }
+
+/// Two workers start in the instant in which their peer's leave times out. The second must not count as waiting.
+#[test]
+fn peer_exits_between_two_candidacies() {
+    run_pinned("peer_exits_between_two_candidacies");
+}
