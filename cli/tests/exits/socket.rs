@@ -35,6 +35,9 @@ fn socket_allows_programs_without_a_secret_and_no_operator() {
     let (mut cluster, files) = (form(true), tempfile::tempdir().unwrap());
     let socket = files.path().join("peer.sock");
     let peer = add_peer(&mut cluster, &[&option(&socket)]);
+    wait_until("the peer's first view", || {
+        exchange(&socket, "GET /ready HTTP/1.0\r\n\r\n").contains("200 OK")
+    });
     let (web, pid) = (r#"{"service":"web","port":80}"#, std::process::id());
     let declare = |pid| format!("POST /v1/elections/a/candidates?ends_with_pid={pid}");
     for (line, header, body, expected) in [

@@ -136,8 +136,8 @@ impl TestCluster {
         cluster
     }
 
-    /// Starts all nodes and waits until every seed has applied every peer's join, and its servers have a view. A seed
-    /// would otherwise answer a query with too few members, or with 503.
+    /// Starts all nodes and waits until every seed has applied every peer's join, and every node's servers have a view.
+    /// A node would otherwise answer a query with too few members, or with 503.
     pub fn start_all(&mut self) {
         self.cluster.start_all().expect("the processes start");
         self.wait_for_all("JOINED", &self.peers());
@@ -151,13 +151,17 @@ impl TestCluster {
             };
             seeds.iter().all(|seed| known(seed) == peers)
         });
-        for seed in seeds {
-            let log = self.whole_log(seed);
-            let listening = log.iter().rev().find(|event| event.event == "LISTENING").unwrap();
-            for (server, path) in [("http", "/v1/members"), ("consul", "/v1/catalog/services")] {
-                if let Ok(address) = listening.get(server).parse() {
-                    wait_until("the seed's first view", || !lacks_first_view(address, path));
-                }
+        (0..self.cluster.nodes.len()).for_each(|node| self.wait_for_first_view(node));
+    }
+
+    /// Waits until a node's servers have a view. They run in a thread of low priority, so they get it after the node has
+    /// logged `JOINED` or `LEADER`.
+    pub fn wait_for_first_view(&self, node: usize) {
+        let log = self.whole_log(node);
+        let listening = log.iter().rev().find(|event| event.event == "LISTENING").unwrap();
+        for (server, path) in [("http", "/v1/members"), ("consul", "/v1/catalog/services")] {
+            if let Ok(address) = listening.get(server).parse() {
+                wait_until("the node's first view", || !lacks_first_view(address, path));
             }
         }
     }
@@ -244,11 +248,12 @@ impl TestCluster {
         log.iter().rev().find(|event| event.event == "LISTENING").unwrap().get(server).parse().unwrap()
     }
 
-    /// Starts one more peer with the layout's present arguments, and waits until it has joined.
+    /// Starts one more peer with the layout's present arguments, and waits until it has joined and serves its view.
     pub fn add_peer(&mut self) -> usize {
         let peer = self.cluster.add(Role::Peer).expect("a free port");
         self.start(peer);
         self.wait_for_all("JOINED", &[peer]);
+        self.wait_for_first_view(peer);
         peer
     }
 

@@ -54,8 +54,8 @@ pub fn json(to: SocketAddr, path: &str) -> Value {
     serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}: {body}"))
 }
 
-/// Returns whether a node rejects a request for `path` because its servers have no view yet. They get it up to 100 ms
-/// after a seed has begun to admit members. A rejoin period does not count.
+/// Returns whether a node rejects a request for `path` because its servers have no view yet. A rejoin period does not
+/// count.
 pub fn lacks_first_view(at: SocketAddr, path: &str) -> bool {
     let (status, _, reason) = get(at, path);
     status == 503 && reason.contains("has no view of the members") && !reason.contains("retry later")
