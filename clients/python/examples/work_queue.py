@@ -120,7 +120,8 @@ class Worker:
         self._store = store
         self._handle = handle
         self._events = member.shards(SHARDS)
-        self._unread: queue.SimpleQueue[coterie.ShardEvent | None] = queue.SimpleQueue()
+        # In Python 3.10.1, `SimpleQueue.get` can ignore a short timeout and block forever.
+        self._unread: queue.Queue[coterie.ShardEvent | None] = queue.Queue()
         self._tokens: dict[int, int] = {}
         """The token of each shard that this worker believes it owns."""
         self._has_left = False
