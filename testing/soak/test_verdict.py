@@ -151,7 +151,7 @@ class LimitTest(unittest.TestCase):
             ("seed", "memory", 64 * MIB + 480 * KIB + 1_000_000),
             ("seed", "store", 74 * MIB),
             ("seed", "log entries", 8_000),
-            ("seed", "group series", 1_536),
+            ("seed", "group series", 1_792),
             ("peer", "memory", 52 * MIB + 40 * KIB + 500_000),
             ("peer", "event log", 130 * MIB),
         ):

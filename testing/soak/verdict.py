@@ -8,8 +8,8 @@ from trend import Trend, level
 
 BROADCAST_HISTORY_BYTES = 16 * MIB
 
-# Each of a seed's shard groups has six metrics.
-GROUP_SERIES_MAX = 256 * 6
+# Each of a seed's shard groups has seven metrics.
+GROUP_SERIES_MAX = 256 * 7
 
 # A seed keeps 5,000 entries after a snapshot and 1,000 before it. More arrive until it has taken the next one.
 LOG_ENTRIES_MAX = 5_000 + 1_000 + 2_000
