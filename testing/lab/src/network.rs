@@ -81,11 +81,11 @@ impl Lab {
         self.iptables(index, &["-A", "OUTPUT", "-o", "eth0", "-j", "DROP"])
     }
 
-    /// Drops the fraction `share` (0 to 1) of the packets that arrive at a host.
+    /// Drops the fraction `share` (0 to 1) of the packets that arrive at a host. Its loopback loses none.
     pub fn drop_packets(&mut self, index: usize, share: f64) -> io::Result<()> {
         let share = share.to_string();
         let lossy = ["-m", "statistic", "--mode", "random", "--probability", &share, "-j", "DROP"];
-        self.iptables(index, &[&["-A", "INPUT"][..], &lossy].concat())
+        self.iptables(index, &[&["-A", "INPUT", "!", "-i", "lo"][..], &lossy].concat())
     }
 
     /// Silently drops packets of more than `max_bytes` bytes to and from a host, as a tunnel behind a firewall does.
