@@ -21,6 +21,9 @@ use crate::clients::random_duration;
 /// The range of the time for which a fault lasts beyond any takeover, in milliseconds.
 const DURATION_MS: std::ops::Range<u64> = 100..1_000;
 
+/// The lease of a cluster that has leases.
+pub(super) const LEASE: Duration = Duration::from_secs(2);
+
 /// The time for which every shard must keep its owner, so that the group counts as balanced.
 const STABLE_TIME: Duration = Duration::from_millis(300);
 
@@ -317,6 +320,12 @@ impl<'a> Nemesis<'a> {
 
     /// Checks that the dead and the running processes of one worker together keep at most one share.
     fn crash_loop(&mut self, host: usize) {
+        // The previous fault can let a lease lapse after the shards looked balanced. Its worker is then no candidate
+        // for a while, so each share is larger.
+        if self.has_leases {
+            self.store.collect(LEASE);
+            self.wait_for_balance();
+        }
         let (kind, usual) = (self.workers[&host].0, self.lab.hosts[host].address);
         let mut addresses = vec![usual];
         for start in 1..=CRASH_LOOP_STARTS {

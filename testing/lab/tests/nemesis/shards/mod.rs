@@ -16,7 +16,7 @@ use coterie_common::Role;
 use coterie_lab::{HostKind, HostLayout, Lab, may_make_namespaces};
 
 use super::{common, duration_and_number};
-use faults::Nemesis;
+use faults::{LEASE, Nemesis};
 use record::Record;
 use store::Store;
 
@@ -34,7 +34,7 @@ fn tokens_fence_old_owners_without_leases() {
 
 #[test]
 fn owners_never_overlap_with_leases() {
-    run_trial(&["--lease", "2s"], Record::check_exclusion);
+    run_trial(&["--lease", &format!("{LEASE:?}")], Record::check_exclusion);
 }
 
 /// Runs a cluster whose seeds have `options` under faults. Applies the common checks and `check` to its record.
