@@ -80,3 +80,11 @@ class InvalidFrameTest(unittest.TestCase):
             extra = json.loads("[" * depth + "]" * depth)
             member = frames(frame("p", "GOSSIP", **wire.place("origin_", PEER), content="", extra=extra))
             self.assertEqual(len(member._gossip.core.cache._unnumbered), accepted)
+
+    def test_gossip_with_invalid_origin_port_does_not_break_a_later_link(self):
+        for port, accepted in ((7001, 1), ("7001", 1), (False, 0), (1.5, 0), (" 80", 0), ("8_0", 0)):
+            with self.subTest(port):
+                gossip = frame("p", "GOSSIP", origin_ip="127.0.0.1", origin_port=port, content="")
+                member = frames(gossip + admission())
+                self.assertEqual(len(member._gossip.core.cache._unnumbered), accepted)
+                self.assertIn(PEER, member._links)

@@ -116,6 +116,8 @@ def _milliseconds(age: float) -> int:
 def parse_basic(message: wire.Json) -> Rumor:
     """Parses a `GOSSIP` message."""
     wire.named(message)
+    # The member keeps and forwards the fields as they are, but `_address` would convert a port such as 1.5.
+    wire.at(message, "origin_")
     address = _address(message["origin_ip"], message["origin_port"])
     origin = MemberId(address, wire.unsigned(message.get("incarnation") or 0))
     return _rumor(origin, message["content"].encode(), message)
