@@ -232,4 +232,5 @@ def parse_advertisement(entry: wire.Json) -> tuple[MemberId, Advertisement]:
     """Parses an entry of a `CATALOG` message."""
     services = {name: _shared_service(int(it["port"]), bool(it["healthy"])) for name, it in entry["services"].items()}
     member = MemberId(wire.at(entry), int(entry["incarnation"]))
-    return member, Advertisement(services, bool(entry["draining"]), int(entry["sequence"]), entry.get("reasons"))
+    reasons = {name: wire.text(it) for name, it in (entry.get("reasons") or {}).items()}
+    return member, Advertisement(services, bool(entry["draining"]), int(entry["sequence"]), reasons or None)

@@ -11,6 +11,7 @@ import test_member  # noqa: F401 (makes the client importable)
 from fuzz_targets import OWN, OWN_ID, PEER, SEED, TARGETS, admission, entry, frame, frames, seventh_version_inputs
 
 from coterie import wire
+from coterie.catalog import parse_advertisement
 
 INVALID_ADDRESSES = [("10.0.0.1", 65536), ("10.0.0.1", None), ("a..b", 3), ("\ud800", 3)]
 
@@ -81,10 +82,20 @@ class InvalidFrameTest(unittest.TestCase):
             member = frames(frame("p", "GOSSIP", **wire.place("origin_", PEER), content="", extra=extra))
             self.assertEqual(len(member._gossip.core.cache._unnumbered), accepted)
 
-    def test_gossip_with_invalid_origin_port_does_not_break_a_later_link(self):
-        for port, accepted in ((7001, 1), ("7001", 1), (False, 0), (1.5, 0), (" 80", 0), ("8_0", 0)):
-            with self.subTest(port):
-                gossip = frame("p", "GOSSIP", origin_ip="127.0.0.1", origin_port=port, content="")
-                member = frames(gossip + admission())
-                self.assertEqual(len(member._gossip.core.cache._unnumbered), accepted)
-                self.assertIn(PEER, member._links)
+    def test_gossip_that_a_rust_peer_rejects_is_not_kept_for_a_later_link(self):
+        valid = [{}, {"hash": wire.digest("")}, {"hash": None, "seq": None, "incarnation": None}, {"seq": 0}]
+        invalid = [{"origin_port": port} for port in (False, 1.5, "7001", " 80", "8_0")]
+        invalid += [{"hash": "00"}, {"seq": False}, {"incarnation": 1.5}, {"incarnation": "3"}]
+        for cases, accepted in ((valid, 1), (invalid, 0)):
+            for fields in cases:
+                with self.subTest(fields):
+                    gossip = frame("p", "GOSSIP", **{**wire.place("origin_", PEER), "content": "", **fields})
+                    member = frames(gossip + admission())
+                    self.assertEqual(len(member._gossip.core.cache._unnumbered), accepted)
+                    self.assertIn(PEER, member._links)
+
+    def test_advertisement_with_invalid_reasons_is_rejected(self):
+        fields = {**OWN_ID, "services": {}, "draining": False, "sequence": 1}
+        self.assertEqual(parse_advertisement({**fields, "reasons": {"web": "down"}})[1]._reasons, {"web": "down"})
+        with self.assertRaises(wire.INVALID_MESSAGE):
+            parse_advertisement({**fields, "reasons": [1]})

@@ -116,8 +116,11 @@ def _milliseconds(age: float) -> int:
 def parse_basic(message: wire.Json) -> Rumor:
     """Parses a `GOSSIP` message."""
     wire.named(message)
-    # The member keeps and forwards the fields as they are, but `_address` would convert a port such as 1.5.
-    wire.at(message, "origin_")
+    # The member forwards the fields as they are, so it must not accept a number that needs a conversion.
+    if any(type(message.get(key)) not in (int, type(None)) for key in ("origin_port", "seq", "incarnation")):
+        raise ValueError("the `origin_port`, `seq` and `incarnation` of a broadcast must be integers")
+    if message.get("hash") not in (None, wire.digest(message["content"])):
+        raise ValueError("the `hash` of a broadcast does not match its content")
     address = _address(message["origin_ip"], message["origin_port"])
     origin = MemberId(address, wire.unsigned(message.get("incarnation") or 0))
     return _rumor(origin, message["content"].encode(), message)
