@@ -1,5 +1,5 @@
 # Builds an image that contains only the static `coterie` binary, which can run as a seed or as a peer, and its licences.
-ARG RUST_IMAGE=docker.io/library/rust:1.95-slim-bookworm
+ARG RUST_IMAGE=docker.io/library/rust:1.100-slim-bookworm
 
 FROM ${RUST_IMAGE} AS build
 WORKDIR /build

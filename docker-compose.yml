@@ -51,7 +51,7 @@ services:
     build:
       context: .
       args:
-        RUST_IMAGE: ${RUST_IMAGE:-docker.io/library/rust:1.95-slim-bookworm}
+        RUST_IMAGE: ${RUST_IMAGE:-docker.io/library/rust:1.100-slim-bookworm}
         # This builds fast and runs slowly. For production, run `docker build` without it.
         PROFILE: dev
     user: "0:0"

@@ -122,7 +122,7 @@ impl Crowd<'_> {
         };
         let after = settled.as_secs_f64();
         results.add("calm", format_args!("settled {after:.1} s after the disruption ended"), &[("s", after)]);
-        let victim = self.victim.map(|address| address.to_string()).unwrap_or_default();
+        let victim = self.victim.map_or_default(|address| address.to_string());
         if !starved.removed.contains(&victim) {
             return Err(Failure::running(format!("{victim} was killed and is still a member")));
         }
@@ -235,7 +235,7 @@ impl Crowd<'_> {
 impl PhaseCounts {
     /// Returns the removed members other than the victim.
     fn wrongly_removed(&self, victim: Option<Address>) -> Vec<String> {
-        let victim = victim.map(|address| address.to_string()).unwrap_or_default();
+        let victim = victim.map_or_default(|address| address.to_string());
         self.removed.iter().filter(|dead| **dead != victim).cloned().collect()
     }
 

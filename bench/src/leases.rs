@@ -26,7 +26,7 @@ impl LeaseArgs {
 
     /// Returns the end of a benchmark's title.
     pub(crate) fn title(self) -> String {
-        self.lease.map(|lease| format!(", leases of {lease:?}")).unwrap_or_default()
+        self.lease.map_or_default(|lease| format!(", leases of {lease:?}"))
     }
 
     /// Waits until the lease of the killed peer at `dead` has ended and the seeds have removed it. The next round then

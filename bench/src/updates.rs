@@ -75,7 +75,7 @@ impl Update {
             Update::Tags => {
                 let mut tags = team_tags();
                 tags.insert("a-version".to_owned(), sequence.to_string());
-                let after = registry.member(member).map(|member| member.updated).unwrap_or_default();
+                let after = registry.member(member).map_or_default(|member| member.updated);
                 OwnAction::Update(TagUpdate { member, after, tags })
             }
             Update::Services => {

@@ -584,7 +584,7 @@ mod tests {
     use super::*;
 
     fn assert_examples_parse(command: &clap::Command) {
-        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let help = command.get_after_help().map_or_default(ToString::to_string);
         let example = help.strip_prefix("Example:\n");
         let example = example.unwrap_or_else(|| panic!("{} has no example", command.get_name()));
         if let Err(error) = Cli::try_parse_from(example.split_whitespace()) {

@@ -121,7 +121,7 @@ fn format_election(election: &str, leaders: &Leaders, failures: &Failures, view:
 
 /// Returns ` name=VALUE` for the `name` tag of `member`, or an empty string if it has none.
 pub(crate) fn format_name_tag(view: &View, member: MemberId) -> String {
-    let mut tags = view.get(member).map(|member| member.tags.clone()).unwrap_or_default();
+    let mut tags = view.get(member).map_or_default(|member| member.tags.clone());
     tags.retain(|key, _| key == "name");
     format_tags(&tags)
 }

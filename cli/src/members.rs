@@ -124,12 +124,10 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
         MembersFormat::Table => {
             let lines = members.iter().map(|(member, degree)| {
                 let MemberId { address, incarnation } = member.id;
-                let build = build_of(member).map(|build| format!(" {}", describe(build))).unwrap_or_default();
+                let build = build_of(member).map_or_default(|build| format!(" {}", describe(build)));
                 let tags = format_tags(&member.tags);
-                let tolerance = tolerances
-                    .get(&member.id)
-                    .map(|time| format!(" pause_tolerance={time:?}"))
-                    .unwrap_or_default();
+                let tolerance =
+                    tolerances.get(&member.id).map_or_default(|time| format!(" pause_tolerance={time:?}"));
                 // Every tag has an equals sign, so none can imitate these words.
                 let is_draining = catalog.of(member.id).is_some_and(|own| own.is_draining);
                 let draining = mark(is_draining, "draining");
@@ -158,7 +156,7 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
             let rows = members.iter().map(|(member, degree)| {
                 let MemberId { address, incarnation } = member.id;
                 let tags = tags_cell(&member.tags);
-                let build = build_of(member).map(build_cells).unwrap_or_default();
+                let build = build_of(member).map_or_default(build_cells);
                 format!("{address},{incarnation},{degree},{tags}{build}")
             });
             let head =

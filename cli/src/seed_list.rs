@@ -28,7 +28,7 @@ pub(crate) async fn print_seed_list(status: &SeedStatus, session: &mut Observer)
     let (seeds, keys) = session.request(SessionMessage::SeedsRequest, is_answer).await?;
     let line = |seed: &String| {
         let (host, port) = split_host_port(seed).map_err(Failure::running)?;
-        Ok(format!("{host},{port}{}", keys.get(seed).map(|key| format!(",{key}")).unwrap_or_default()))
+        Ok(format!("{host},{port}{}", keys.get(seed).map_or_default(|key| format!(",{key}"))))
     };
     print(&seeds.iter().map(line).collect::<Result<Vec<_>, Failure>>()?.join("\n")).map(drop)
 }

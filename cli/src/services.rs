@@ -84,7 +84,7 @@ fn table(view: &View, endpoints: &[&Endpoint]) -> String {
     let available = endpoints.iter().filter(|endpoint| endpoint.is_available()).count();
     let head = format!("epoch {}, {} instances, {available} available", view.epoch, endpoints.len());
     let lines = endpoints.iter().map(|endpoint| {
-        let tags = view.get(endpoint.member).map(|member| format_tags(&member.tags)).unwrap_or_default();
+        let tags = view.get(endpoint.member).map_or_default(|member| format_tags(&member.tags));
         let address = if endpoint.instance.port == 0 { endpoint.host() } else { endpoint.authority() };
         format!(
             "{} {address} member={} healthy={} draining={}{}{tags}",

@@ -166,7 +166,7 @@ fn format_candidates(name: &str, groups: &[GroupSummary], failures: &Failures, v
         let marks = [
             mark(candidate.is_hanging(), "hanging"),
             mark(is_withdrawing, "withdrawing"),
-            declined.map(|(_, shards)| format!(" failing={shards}")).unwrap_or_default(),
+            declined.map_or_default(|(_, shards)| format!(" failing={shards}")),
             mark(failures.unreachable.contains(&id.member), "unreachable"),
         ]
         .concat();

@@ -240,11 +240,7 @@ impl Overview {
         let rows = states.iter().zip(all).map(|(state, it)| {
             (
                 state.as_str(),
-                format!(
-                    "{}{}",
-                    it.summary,
-                    it.describe_cause().map(|cause| format!("; {cause}")).unwrap_or_default()
-                ),
+                format!("{}{}", it.summary, it.describe_cause().map_or_default(|cause| format!("; {cause}"))),
             )
         });
         table(("problem", "(coterie doctor has the next steps)"), "doctor", &rows.collect::<Vec<_>>(), width)

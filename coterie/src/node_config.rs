@@ -112,7 +112,7 @@ impl NodeConfig {
             return Err(Error::Usage(problem.to_owned()));
         };
         let listed = source.load().map_err(|e| Error::Usage(format!("cannot read the seed list {e}")))?;
-        Ok((listed.seeds, source.file().map(|file| file.display().to_string()).unwrap_or_default()))
+        Ok((listed.seeds, source.file().map_or_default(|file| file.display().to_string())))
     }
 }
 

@@ -255,7 +255,7 @@ impl Integrations {
                 if let Some(certificate) = certificate.clone() {
                     runtime.spawn(warn_of_expiry(certificate, Arc::clone(&node)));
                 }
-                let dns = self.dns.as_ref().map(DnsServer::counters).unwrap_or_default();
+                let dns = self.dns.as_ref().map_or_default(DnsServer::counters);
                 let metrics =
                     Box::new(IntegrationMetrics { hooks: Arc::clone(&hooks), dns, consul, certificate });
                 let dns = self.dns.as_ref().map(DnsServer::address);

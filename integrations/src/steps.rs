@@ -67,7 +67,7 @@ impl MemberState {
             bytes +=
                 advertisement_memory(&self.advertised.advertisement) + tags_memory(&self.advertised.reasons);
         }
-        let kept = next.map(Self::instances).unwrap_or_default();
+        let kept = next.map_or_default(Self::instances);
         for (position, instance) in self.instances().iter().enumerate() {
             let is_shared = |other: &Arc<ServiceInstance>| Arc::ptr_eq(instance, other);
             if !(kept.get(position).is_some_and(is_shared)

@@ -14,6 +14,7 @@ use openraft::RaftLogReader;
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogStorageExt;
 use openraft::vote::leader_id_std::CommittedLeaderId;
+use redb::BackendError;
 
 const PAGE: usize = 4_096;
 
@@ -41,29 +42,29 @@ impl CachedFile {
 }
 
 impl redb::StorageBackend for CachedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.lock().unwrap().cache.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let pages = self.0.lock().unwrap();
         let bytes = pages.cache.get(offset as usize..).and_then(|rest| rest.get(..out.len()));
-        out.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(bytes.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let mut pages = self.0.lock().unwrap();
         pages.cache.resize(length as usize, 0);
         pages.disk.resize(length as usize, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let Pages { cache, disk, dirty, syncs_fail } = &mut *self.0.lock().unwrap();
         let dirty = std::mem::take(dirty);
         if *syncs_fail {
-            return Err(io::Error::other("input/output error"));
+            return Err(io::Error::other("input/output error").into());
         }
         for range in dirty.into_iter().map(|page| page * PAGE..(page + 1) * PAGE) {
             if let Some(page) = cache.get(range.clone()) {
@@ -73,7 +74,7 @@ impl redb::StorageBackend for CachedFile {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let start = offset as usize;
         let end = offset as usize + data.len();
         let mut pages = self.0.lock().unwrap();

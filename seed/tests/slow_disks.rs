@@ -1,7 +1,6 @@
 //! Tests of three Raft nodes with slow disks, as on overloaded shared storage.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,6 +8,7 @@ use std::time::Duration;
 use coterie_common::base::clock::sleep_thread;
 use coterie_common::wire::message::SeedId;
 use coterie_seed::raft::{Consensus, Notice, Options, Owner, Store};
+use redb::BackendError;
 use redb::backends::InMemoryBackend;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -30,24 +30,24 @@ const FAR_TOO_SLOW: u64 = 1_000;
 struct SlowDisk(InMemoryBackend, Arc<AtomicU64>);
 
 impl redb::StorageBackend for SlowDisk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.read(offset, out)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.0.set_len(length)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         sleep_thread(Duration::from_millis(self.1.load(Ordering::Relaxed)));
         self.0.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.0.write(offset, data)
     }
 }

@@ -135,7 +135,7 @@ impl Run<'_> {
         let killed = wall();
         drop(node.process.take());
         self.fleet.wait("a new leader of the election", |fleet| Ok(fleet.elected.is_some()))?;
-        let delay = self.fleet.elected.as_ref().map(|(_, event)| event.after(killed)).unwrap_or_default();
+        let delay = self.fleet.elected.as_ref().map_or_default(|(_, event)| event.after(killed));
         self.report_time(
             "takeover",
             "from kill -9 of a complete peer until another leads its election",

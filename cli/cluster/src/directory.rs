@@ -176,7 +176,7 @@ impl Directory {
             .iter()
             .filter(|node| node.role() == Role::Seed)
             .map(|node| {
-                let key = node.key.as_ref().map(|key| format!(",{key}")).unwrap_or_default();
+                let key = node.key.as_ref().map_or_default(|key| format!(",{key}"));
                 format!("{},{}{key}\n", node.address.ip(), node.address.port())
             })
             .collect();

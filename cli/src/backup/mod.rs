@@ -134,7 +134,7 @@ async fn fetch(mut session: Observer, is_stale: bool) -> Result<(Origin, Vec<u8>
 /// Describes the `outcome` for `file`, and the contents of the backup.
 fn describe(Backup { origin, registry }: &Backup, file: &Path, outcome: &str) -> String {
     let name = if is_standard_stream(file) { "the backup".to_owned() } else { file.display().to_string() };
-    let cluster = registry.cluster().map(ClusterId::to_hex).unwrap_or_default();
+    let cluster = registry.cluster().map_or_default(ClusterId::to_hex);
     let freshness = if origin.is_stale { "stale: no quorum confirmed it" } else { "confirmed by a quorum" };
     let seeds: Vec<&str> = registry.seeds().values().map(|seed| seed.address.as_str()).collect();
     let security = if registry.is_secure() { "secure" } else { "insecure" };

@@ -65,7 +65,7 @@ impl RestoreArgs {
         // The directory ID 0 is reserved for "no directory".
         let directory_id = Some(rand::random::<u64>() | 1);
         let seed = SeedRecord { address: self.address.clone(), directory_id, key };
-        let invalid_tokens = key.map(|key| after_restore(registry.tokens(), key, now)).unwrap_or_default();
+        let invalid_tokens = key.map_or_default(|key| after_restore(registry.tokens(), key, now));
         let registry = restored_from(registry, seed, epoch, now);
         let cluster = Store::create_restored(&data, &registry)
             .map_err(|error| Failure::running(format!("data directory {}: {error}", data.display())))?;

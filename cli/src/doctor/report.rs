@@ -155,7 +155,7 @@ impl Report {
             match Vec::from_iter(notes.into_iter().flatten()).join(" ").as_str() {
                 "" => format!("FAIL  {text}"),
                 notes => {
-                    format!("FAIL  {text}\n      {notes}{}", problem.map(cause_line).unwrap_or_default())
+                    format!("FAIL  {text}\n      {notes}{}", problem.map_or_default(cause_line))
                 }
             }
         };
@@ -176,7 +176,7 @@ impl Report {
 
 /// Returns a further line with the cause of `problem`, or nothing if it has none.
 fn cause_line(problem: &Problem) -> String {
-    problem.describe_cause().map(|cause| format!("\n      {cause}")).unwrap_or_default()
+    problem.describe_cause().map_or_default(|cause| format!("\n      {cause}"))
 }
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ impl Display for Fields {
 
 /// Formats `time` as RFC 3339, in whole seconds.
 pub(crate) fn rfc3339(time: Timestamp) -> String {
-    time.to_string().split_once('.').map(|(seconds, _)| format!("{seconds}Z")).unwrap_or_default()
+    time.to_string().split_once('.').map_or_default(|(seconds, _)| format!("{seconds}Z"))
 }
 
 /// Formats the distance from `now` to `time` in one unit, such as `in 3d` or `5m ago`.
@@ -120,7 +120,7 @@ pub(crate) fn restriction_fields(
         fields.add_list(label, &items);
     }
     let quotas = Quota::ALL.map(|quota| {
-        let used = usage.map(|usage| format!("{}/", usage[quota])).unwrap_or_default();
+        let used = usage.map_or_default(|usage| format!("{}/", usage[quota]));
         format!("{}={used}{}", quota.name(), scope.quotas[quota])
     });
     fields.add_list("quotas", &quotas);

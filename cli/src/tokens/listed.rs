@@ -110,7 +110,7 @@ impl ListedToken {
 
     /// Formats the ID and the name for messages.
     pub(crate) fn label(&self) -> String {
-        let name = self.name().map(|name| format!(" ({})", Value::from(name))).unwrap_or_default();
+        let name = self.name().map_or_default(|name| format!(" ({})", Value::from(name)));
         format!("token {}{name}", self.summary.id)
     }
 }

@@ -51,7 +51,7 @@ impl Up {
         if now >= Instant::START + STARTUP_TIMEOUT && self.disrupted.is_empty() {
             let all = [self.cluster.indexes_of(Role::Seed), self.cluster.indexes_of(Role::Peer)].concat();
             let dead = all.into_iter().find(|&index| !self.cluster.is_alive(index));
-            let dead = dead.map(|index| format!("; {}", self.early_exit_error(index))).unwrap_or_default();
+            let dead = dead.map_or_default(|index| format!("; {}", self.early_exit_error(index)));
             return Err(Failure::running(format!(
                 "timed out after {STARTUP_TIMEOUT:?} while {line}{dead}; see the logs in {}",
                 self.cluster.directory.path().display()

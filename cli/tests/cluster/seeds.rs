@@ -84,7 +84,7 @@ fn bootstrap_advice(cluster: &TestCluster) -> String {
         let printed =
             std::fs::read_to_string(stderr_path(&cluster.cluster.nodes[seed].record)).unwrap_or_default();
         let reported = printed.lines().rev().find_map(|line| line.split_once("with --bootstrap-without "));
-        reported.map(|(_, args)| args.to_owned()).unwrap_or_default()
+        reported.map_or_default(|(_, args)| args.to_owned())
     };
     let knows_two =
         |advice: &str| advice.split_once(" --directories ").is_some_and(|(_, ids)| ids.contains(','));

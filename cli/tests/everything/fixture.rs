@@ -80,7 +80,7 @@ impl Expected {
 
     /// Returns the tags as the tables print them.
     pub(super) fn tags_text(&self) -> String {
-        self.name.map(|name| format!(" name={name}")).unwrap_or_default()
+        self.name.map_or_default(|name| format!(" name={name}"))
     }
 
     pub(super) fn json(&self) -> Value {

@@ -203,7 +203,7 @@ impl Mixed {
             health.lock().unwrap().insert(member.address().to_string(), true);
         }
         self.runtime.spawn(async move {
-            for round in 0_u64.. {
+            for round in 0..u64::MAX {
                 if written.load(Ordering::Relaxed) >= wanted.load(Ordering::Relaxed) {
                     tokio::time::sleep(common::POLL_INTERVAL).await;
                 } else if let Some(health) = health.as_ref().filter(|_| round % 2 == 1) {

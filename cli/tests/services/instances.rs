@@ -17,7 +17,7 @@ const SERVICES: &str = r"web:80,web:81,id=second,tag=a\,b,tag=<i>,meta.my-key=x 
 
 /// Returns the values of `key` in a list of objects.
 fn column(list: &Value, key: &str) -> Value {
-    list.as_array().map(|list| list.iter().map(|item| item[key].clone()).collect()).unwrap_or_default()
+    list.as_array().map_or_default(|list| list.iter().map(|item| item[key].clone()).collect())
 }
 
 #[test]

@@ -94,7 +94,7 @@ impl Reader {
     /// Returns the shards of the member at `port`, from a full assignment.
     fn assigned(&self, port: u16) -> Vec<u32> {
         let owner = self.view.at(member(port, 0, "").id.address);
-        owner.map(|owner| self.events.shards.assign(&self.view).shards_of(owner.id)).unwrap_or_default()
+        owner.map_or_default(|owner| self.events.shards.assign(&self.view).shards_of(owner.id))
     }
 }
 

@@ -78,8 +78,7 @@ impl ExampleCluster {
 
 /// Returns the path of an example's binary. A plain `cargo test` builds the examples, but `--test` does not.
 fn program(name: &str) -> PathBuf {
-    let own = std::env::current_exe().unwrap();
-    let program = own.parent().and_then(Path::parent).unwrap().join("examples").join(name);
+    let program = coterie_test_support::built(&format!("examples/{name}")).unwrap_or_default();
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name).with_extension("rs");
     let changed = |path: &Path| std::fs::metadata(path).and_then(|about| about.modified()).ok();
     assert!(changed(&program) >= changed(&source), "{name} is missing or stale; run cargo build --examples");

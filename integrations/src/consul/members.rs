@@ -27,7 +27,7 @@ fn member_json(
     member: Option<&Member>,
     role: Role,
 ) -> Value {
-    let id = member.map(node_id).unwrap_or_default();
+    let id = member.map_or_default(node_id);
     let role = if role == Role::Seed { "consul" } else { "node" };
     let fixed = [
         ("role", role),
@@ -37,7 +37,7 @@ fn member_json(
         ("build", BUILD),
         ("vsn", "2"),
     ];
-    let mut tags: Tags = member.map(|member| member.tags.clone()).unwrap_or_default();
+    let mut tags: Tags = member.map_or_default(|member| member.tags.clone());
     tags.extend(fixed.map(|(key, value)| (key.to_owned(), value.to_owned())));
     json!({
         "Name": name,
@@ -67,7 +67,7 @@ pub(super) async fn own(
         "Config": {
             "Datacenter": state.datacenter(),
             "NodeName": name,
-            "NodeID": member.map(node_id).unwrap_or_default(),
+            "NodeID": member.map_or_default(node_id),
             "Revision": "",
             "Server": role == Role::Seed,
             "Version": VERSION,
@@ -80,7 +80,7 @@ pub(super) async fn own(
         "Coord": null,
         "Member": member_json(&state, &name, address, member, role),
         "Stats": { "coterie": { "release": env!("CARGO_PKG_VERSION"), "role": role.lower() } },
-        "Meta": member.map(|member| member.tags.clone()).unwrap_or_default(),
+        "Meta": member.map_or_default(|member| member.tags.clone()),
     })))
 }
 

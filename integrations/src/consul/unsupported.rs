@@ -47,7 +47,7 @@ impl UnsupportedLog {
         if self.logged.len() >= LINES_MAX || !self.logged.insert((from, request.clone(), reason.clone())) {
             return None;
         }
-        let from = from.map(|ip| ip.to_string()).unwrap_or_default();
+        let from = from.map_or_default(|ip| ip.to_string());
         let line = EventLine::new("CONSUL_UNSUPPORTED")
             .with("from", from)
             .with("request", request)

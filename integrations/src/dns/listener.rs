@@ -85,7 +85,7 @@ impl DnsServer {
     pub(crate) fn serve(&self, node: &Arc<dyn NodeApi>, known: watch::Receiver<KnownMembers>) -> Handle {
         self.responder
             .only_passing
-            .get_or_init(|| node.registrations().map(|it| it.only_passing()).unwrap_or_default());
+            .get_or_init(|| node.registrations().map_or_default(|it| it.only_passing()));
         let (refused, clients) = mpsc::channel(REFUSALS_QUEUED_MAX);
         self.responder.refused.get_or_init(|| refused);
         self.runtime.spawn(record_refusals(clients, Arc::clone(node)));

@@ -368,8 +368,7 @@ fn describe_instance(event: InstanceEvent) -> HistoryEventJson {
         _ if host.contains(':') => format!("[{host}]:{port}"),
         _ => format!("{host}:{port}"),
     };
-    let state =
-        format!("{health}{}", reason.as_deref().map(|it| format!(" ({})", quoted(it))).unwrap_or_default());
+    let state = format!("{health}{}", reason.as_deref().map_or_default(|it| format!(" ({})", quoted(it))));
     let (kind, text) = match change {
         InstanceChange::Added => ("instance_added", format!("was added and is {state}")),
         InstanceChange::Definition => ("instance_changed", "got a new definition".to_owned()),

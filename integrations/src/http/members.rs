@@ -189,7 +189,7 @@ pub(crate) async fn view(
         let is_newer = |known: &KnownMembers| match (query.epoch, &tag) {
             // Compare whole cursors, because epochs restart if the seeds lose their data.
             (None, Some(tag)) => known.cursor() != *tag,
-            (epoch, _) => known.view().epoch > epoch.map(Epoch).unwrap_or_default() || has_changed(known),
+            (epoch, _) => known.view().epoch > epoch.map_or_default(Epoch) || has_changed(known),
         };
         // A timeout is not an error. If the client's view is still current, it gets a 304 below.
         let _ = timeout(wait, known.wait_for(is_newer)).await;
@@ -290,9 +290,9 @@ pub(crate) async fn member(
         return Err(Problem::not_found(format!("{address} is not a member and has no recorded departure")));
     }
     let incarnation = member.map(|member| member.id.incarnation.0);
-    let tags = member.map(|member| member.tags.clone()).unwrap_or_default();
+    let tags = member.map_or_default(|member| member.tags.clone());
     let (services, draining) = services_of(member.and_then(|member| catalog.of(member.id)));
-    let instances = member.map(|member| instances_of(&catalog, member.id)).unwrap_or_default();
+    let instances = member.map_or_default(|member| instances_of(&catalog, member.id));
     let address = parsed.to_string();
     Ok(Json(AddressHistoryJson { address, incarnation, tags, services, draining, instances, ended }))
 }

@@ -128,7 +128,7 @@ impl Dispatcher {
         }
         let wants_metrics = is_read && path == "/metrics" && self.foreign_api.is_none();
         let phase = self.phase.wait_for(|phase| !matches!(phase, Phase::Opening)).await;
-        let phase = phase.map(|phase| phase.clone()).unwrap_or_default();
+        let phase = phase.map_or_default(|phase| phase.clone());
         let code = matches!(phase, Phase::Waiting(_)).then_some(Code::Starting);
         let detail = match phase {
             Phase::Running(state) => {

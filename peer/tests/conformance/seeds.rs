@@ -348,7 +348,7 @@ impl Seeds {
                     _ => panic!("no step causes {update:?}"),
                 };
                 log.group.update(update.member, candidacies.first());
-                log.group.decline(declined.map(|(_, shards)| shards.clone()).unwrap_or_default());
+                log.group.decline(declined.map_or_default(|(_, shards)| shards.clone()));
                 self.push_all();
                 let answer = RecordAnswer {
                     kind: update.record.kind(),

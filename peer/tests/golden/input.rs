@@ -204,7 +204,7 @@ impl Player {
             "scope" => SessionMessage::Scope(Arc::new(coterie_common::Scope {
                 services: words.list("service").into_iter().map(Into::into).collect(),
                 elections: words.list("election").into_iter().map(Into::into).collect(),
-                fixed_tags: words.key("fixed").map(tags).unwrap_or_default(),
+                fixed_tags: words.key("fixed").map_or_default(tags),
                 allowed_tags: words
                     .key("allow")
                     .into_iter()

@@ -19,7 +19,7 @@ use coterie_peer::core::ServiceNotes;
 use super::*;
 
 fn claims(words: Words<'_>, subject: &str) -> Claims {
-    words.key("cause").map(|cause| Claims::single(subject, cause)).unwrap_or_default()
+    words.key("cause").map_or_default(|cause| Claims::single(subject, cause))
 }
 
 fn instances(words: Words<'_>) -> Vec<Arc<ServiceInstance>> {
@@ -28,7 +28,7 @@ fn instances(words: Words<'_>) -> Vec<Arc<ServiceInstance>> {
 }
 
 pub(super) fn parse_set_services(words: Words<'_>) -> Input {
-    let reasons = words.key("reason").map(tags).unwrap_or_default().into_iter().collect();
+    let reasons = words.key("reason").map_or_default(tags).into_iter().collect();
     Input::SetServices(advertisement(words), ServiceNotes { reasons, claims: claims(words, Claims::MEMBER) })
 }
 

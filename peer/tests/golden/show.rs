@@ -164,8 +164,7 @@ impl Player {
         match message {
             SessionMessage::Register(joiner) => {
                 let tags: Vec<String> = joiner.tags.iter().map(|(k, v)| format!(" {k}={v}")).collect();
-                let token =
-                    joiner.token.as_ref().map(|it| format!(" token={}", it.number)).unwrap_or_default();
+                let token = joiner.token.as_ref().map_or_default(|it| format!(" token={}", it.number));
                 format!(
                     "register {} run_id={} {}{}{token}",
                     joiner.address,

@@ -117,7 +117,7 @@ impl Calls {
         let instances = peer.instance_outcomes();
         let outcome_of = |call: &Call| match call.kind {
             Kind::Services => {
-                peer.service_outcomes().of(call.subject, Some(call.item).filter(|_| !call.is_removal))
+                peer.service_outcomes().of(call.subject, (!call.is_removal).then_some(call.item))
             }
             Kind::Instances => instances.of(call.subject, Some(call.item)),
             Kind::Candidacies | Kind::Tolerance => None,

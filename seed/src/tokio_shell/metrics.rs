@@ -260,7 +260,7 @@ pub(super) fn problem_gauge(list: &ProblemList) -> Metric {
 
 /// Returns the value of `name`, or the empty value if the seed has recorded none.
 fn recorded<T: Clone + Default>(values: &[(String, T)], name: &str) -> T {
-    values.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone()).unwrap_or_default()
+    values.iter().find(|(key, _)| key == name).map_or_default(|(_, value)| value.clone())
 }
 
 /// Returns the metrics that a seed can export beside the common ones, with zero values.

@@ -125,7 +125,7 @@ fn core(seeds: u64, words: Words<'_>) -> Seed {
         cluster: None,
         requests_from: 0,
         patience: Timeouts::default(),
-        lease: words.key("lease").map(duration).unwrap_or_default(),
+        lease: words.key("lease").map_or_default(duration),
         printed: words.number("logged").unwrap_or(0),
         max_version: words.key("max-version").map_or(Version::LATEST, version),
         started: STARTED,

@@ -68,7 +68,7 @@ fn show_session(message: &SessionMessage) -> String {
             let term = status.term;
             let applied = status.applied;
             let epoch = status.epoch;
-            let as_of = status.stale_for.map(|age| format!(" as-of={age:?}")).unwrap_or_default();
+            let as_of = status.stale_for.map_or_default(|age| format!(" as-of={age:?}"));
             let warnings = status
                 .warnings
                 .iter()
@@ -161,7 +161,7 @@ fn show_session(message: &SessionMessage) -> String {
 fn show_instances(instances: &[Arc<ServiceInstance>]) -> String {
     let show = |it: &Arc<ServiceInstance>| {
         let health = if it.is_available() { "" } else { ":unhealthy" };
-        let reason = it.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
+        let reason = it.reason.as_ref().map_or_default(|reason| format!(" ({reason})"));
         format!("{}:{}{health}{reason}", it.id, it.port)
     };
     instances.iter().map(show).collect::<Vec<_>>().join(",")

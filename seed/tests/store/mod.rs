@@ -15,6 +15,7 @@ use coterie_seed::raft::store::Identity;
 use coterie_seed::raft::{Store, Types};
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
+use redb::BackendError;
 
 struct Builder;
 
@@ -97,28 +98,28 @@ impl Disk {
 }
 
 impl redb::StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.bytes.lock().unwrap().len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let bytes = self.bytes.lock().unwrap();
         out.copy_from_slice(&bytes[offset as usize..offset as usize + out.len()]);
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.check()?;
         self.bytes.lock().unwrap().resize(length as usize, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.syncs.fetch_add(1, Ordering::SeqCst);
-        self.check()
+        Ok(self.check()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.check()?;
         self.bytes.lock().unwrap()[offset as usize..offset as usize + data.len()].copy_from_slice(data);
         Ok(())

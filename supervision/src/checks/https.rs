@@ -85,7 +85,7 @@ impl TrustedCertificate {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(found.certs.iter().cloned());
         if roots.is_empty() {
-            let cause = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+            let cause = found.errors.first().map_or_default(|error| format!(" ({error})"));
             return Err(format!(
                 "this host has no trusted certificates{cause}; set SSL_CERT_FILE or SSL_CERT_DIR for the peer"
             ));

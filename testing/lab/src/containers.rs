@@ -130,7 +130,7 @@ impl Containers {
 
     pub(super) fn stderr(&self, index: usize) -> String {
         let logs = std::process::Command::new("docker").args(["logs", &self.container(index)]).output();
-        logs.map(|output| String::from_utf8_lossy(&output.stderr).into_owned()).unwrap_or_default()
+        logs.map_or_default(|output| String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
     pub(super) fn disconnect(&self, index: usize) -> io::Result<()> {

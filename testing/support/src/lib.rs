@@ -36,7 +36,7 @@ pub use logs::ClusterLogs;
 #[cfg(feature = "cluster")]
 pub use observed::Observed;
 #[cfg(feature = "cluster")]
-pub use program::{command, program, run, status, succeed, wait_for_success};
+pub use program::{built, command, program, run, status, succeed, wait_for_success};
 #[cfg(feature = "net")]
 pub use wait::{became_true, eventually, is_open, wait_until, with_deadline};
 

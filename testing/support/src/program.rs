@@ -10,9 +10,15 @@ use crate::wait_until;
 /// `coterie`. `COTERIE_TESTED_PROGRAM` names another one, such as that of a release.
 pub fn program() -> PathBuf {
     let variables = ["COTERIE_TESTED_PROGRAM", "CARGO_BIN_EXE_coterie", "CARGO_BIN_EXE_lab"];
-    // A test program that runs without cargo lies in `deps`, below the directory of the programs.
-    let beside = || std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("coterie");
-    variables.into_iter().find_map(std::env::var_os).map_or_else(beside, PathBuf::from)
+    let named = variables.into_iter().find_map(std::env::var_os).map(PathBuf::from);
+    named.or_else(|| built("coterie")).expect("coterie is missing; run cargo build")
+}
+
+/// Finds a program of this test's build by its path in the profile's directory, such as `examples/chat`. Cargo does not
+/// promise how far below that directory a test program lies.
+pub fn built(path: &str) -> Option<PathBuf> {
+    let own = std::env::current_exe().ok()?;
+    own.ancestors().skip(1).map(|directory| directory.join(path)).find(|program| program.is_file())
 }
 
 /// Returns a command for the program. The process is killed when the test thread that spawned it exits.

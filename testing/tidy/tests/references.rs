@@ -51,7 +51,7 @@ fn argument_row(argument: &Arg) -> String {
             write!(text, " Default: `{}`.", defaults.join(",")).unwrap();
         }
     }
-    let variable = argument.get_env().map(|name| format!("`{}` ", name.display())).unwrap_or_default();
+    let variable = argument.get_env().map_or_default(|name| format!("`{}` ", name.display()));
     format!("| {} | {variable}| {} |\n", cell(&format!("`{name}`")), cell(&text))
 }
 
@@ -68,7 +68,7 @@ fn write_command(
     let about = about.unwrap_or_else(|| panic!("{name} has no description")).to_string();
     let paragraphs: Vec<String> = about.split("\n\n").map(|paragraph| escape(&sentence(paragraph))).collect();
     let usage = command.clone().render_usage();
-    let examples = command.get_after_help().map(|text| format!("\n\n{text}")).unwrap_or_default();
+    let examples = command.get_after_help().map_or_default(|text| format!("\n\n{text}"));
     writeln!(page, "## {name}\n\n{}\n\n```text\n{usage}{examples}\n```", paragraphs.join("\n\n")).unwrap();
 
     let mut arguments: Vec<&Arg> = command.get_arguments().collect();
@@ -140,7 +140,7 @@ fn metrics_reference_is_current() {
         let mut metrics: Vec<_> = catalog.iter().map(Metric::describe).collect();
         metrics.sort_by_key(|metric| (metric.kind == "counter", metric.kind, metric.name.clone()));
         for metric in metrics {
-            let alias = metric.alias.map(|alias| format!(" Deprecated name: `{alias}`.")).unwrap_or_default();
+            let alias = metric.alias.map_or_default(|alias| format!(" Deprecated name: `{alias}`."));
             let help = cell(&sentence(&metric.help));
             writeln!(page, "| `{}` | {} | {help}{alias} |", metric.name, metric.kind).unwrap();
         }

@@ -5,7 +5,7 @@
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use coterie_seed::raft::store::StorageBackend;
+use coterie_seed::raft::store::{BackendError, StorageBackend};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -180,34 +180,35 @@ impl File {
 }
 
 impl StorageBackend for File {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.state()?.content.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let state = self.state()?;
         let from = offset as usize;
-        let read = state.content.get(from..from + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let read =
+            state.content.get(from..from + out.len()).ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(read);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut state = self.state()?;
         if state.is_full && len as usize > state.content.len() {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         state.change(DiskChange::Length(len as usize));
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let state = &mut *self.state()?;
         if state.is_broken {
             // As in PostgreSQL's "fsyncgate" of 2018, a failed sync drops dirty data, and the next sync succeeds.
             let rng = &mut state.rng;
             state.pending.retain(|_| rng.random_ratio(1, 2));
-            return Err(io::Error::other("the disk returned an error"));
+            return Err(io::Error::other("the disk returned an error").into());
         }
         if !state.lies {
             for change in state.pending.drain(..) {
@@ -217,11 +218,11 @@ impl StorageBackend for File {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.state()?;
         if state.is_full {
             // On a copy-on-write file system even an overwrite needs free space.
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         state.change(DiskChange::Write(offset as usize, data.to_vec()));
         Ok(())

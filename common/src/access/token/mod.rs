@@ -263,7 +263,7 @@ impl Token {
     /// Returns the token's ID, which is safe to log.
     pub fn id(&self) -> TokenId {
         let hash: [u8; 32] = Sha256::digest(to_bytes(self)).into();
-        let hash = hash.first_chunk().copied().map(u64::from_be_bytes).unwrap_or_default();
+        let hash = hash.first_chunk().copied().map_or_default(u64::from_be_bytes);
         TokenId { until: self.until, hash }
     }
 }

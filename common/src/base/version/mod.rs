@@ -127,7 +127,7 @@ impl Build {
 
     /// Returns the versions of a node that sent `build`, or that sent no statement.
     pub fn versions_of(build: Option<&Build>) -> VersionRange {
-        build.map(|build| build.versions).unwrap_or_default()
+        build.map_or_default(|build| build.versions)
     }
 
     /// Returns whether the range is not empty and the release name is safe to print.

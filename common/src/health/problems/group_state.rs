@@ -35,7 +35,7 @@ impl GroupState {
         let unreachable = owners.filter(|it| failures.unreachable.binary_search(&it.id.member).is_ok());
         GroupState {
             failing_candidates: failing.map(|(id, shards)| (id.member.address, *shards)).collect(),
-            failing_shards: own.map(|it| it.unowned.clone()).unwrap_or_default(),
+            failing_shards: own.map_or_default(|it| it.unowned.clone()),
             unreachable_owners: unreachable.map(|it| (it.id.member.address, it.owned)).collect(),
             idle: IdleShards::default(),
             summary,

@@ -55,7 +55,7 @@ pub struct SeedList {
 
 /// An error in a seed list, with the file name and, if known, the line number.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}{}: {problem}", file.display(), line.map(|l| format!(":{l}")).unwrap_or_default())]
+#[error("{}{}: {problem}", file.display(), line.map_or_default(|l| format!(":{l}")))]
 pub struct SeedListError {
     file: PathBuf,
     line: Option<usize>,
@@ -177,7 +177,7 @@ fn without_duplicates(file: &Path, located: Vec<LocatedSeed>) -> SeedList {
         if seen.insert(seed.to_string()) {
             list.seeds.push(seed);
         } else {
-            let location = line.map(|l| format!(":{l}")).unwrap_or_default();
+            let location = line.map_or_default(|l| format!(":{l}"));
             list.warnings.push(format!(
                 "{}{location}: seed {seed} is listed twice; ignoring the duplicate",
                 file.display()

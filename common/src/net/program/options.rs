@@ -222,7 +222,7 @@ impl NodeArgs {
     /// Returns the seed list's file name, or `--seeds`, for the first line of the event log.
     pub fn config_name(&self) -> String {
         let rest = parse_host_port(&self.place).map_or(&[][..], |(_, rest)| rest);
-        let found = || self.seed_source().map(|source| source.to_string()).unwrap_or_default();
+        let found = || self.seed_source().map_or_default(|source| source.to_string());
         rest.first().cloned().unwrap_or_else(found)
     }
 

@@ -156,7 +156,7 @@ impl Stream {
 
     /// Returns the kernel's send queue. Use it only while this stream or one of its halves exists.
     pub(super) fn send_queue(&self) -> SendQueue {
-        self.tcp().map(tcp::send_queue).unwrap_or_default()
+        self.tcp().map_or_default(tcp::send_queue)
     }
 
     pub(super) fn into_split(self) -> (ReadHalf, WriteHalf, Arc<Meter>) {
@@ -170,7 +170,7 @@ impl Stream {
             }
             #[cfg(feature = "tls")]
             Transport::Secured(stream) => {
-                let meter = stream.get_ref().0.0.as_ref().map(|it| Arc::clone(&it.meter)).unwrap_or_default();
+                let meter = stream.get_ref().0.0.as_ref().map_or_default(|it| Arc::clone(&it.meter));
                 let (read, write) = tokio::io::split(*stream);
                 (ReadHalf::Secured(read), WriteHalf::Secured(write), meter)
             }

@@ -291,7 +291,7 @@ impl Catalog {
     /// Returns the advertisement that `member` has sent, with the reasons of its services.
     #[doc(hidden)]
     pub fn advertised_with_reasons(&self, member: MemberId) -> (Advertisement, HealthReasons) {
-        self.members.get(member).map(|it| (it.advertised.clone(), it.reasons.clone())).unwrap_or_default()
+        self.members.get(member).map_or_default(|it| (it.advertised.clone(), it.reasons.clone()))
     }
 
     /// Returns the instances that `member` has registered, ordered by ID.

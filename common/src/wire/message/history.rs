@@ -302,7 +302,7 @@ impl From<BTreeMap<String, String>> for Claims {
 
 impl From<Claims> for BTreeMap<String, String> {
     fn from(claims: Claims) -> Self {
-        claims.0.map(Arc::unwrap_or_clone).unwrap_or_default()
+        claims.0.map_or_default(Arc::unwrap_or_clone)
     }
 }
 

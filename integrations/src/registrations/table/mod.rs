@@ -463,7 +463,7 @@ impl Table {
             check.id = format!("{}:{position}", id.as_str());
         }
         let old = self.registrations.get(id);
-        let mut kept = old.map(|old| old.checks.clone()).unwrap_or_default();
+        let mut kept = old.map_or_default(|old| old.checks.clone());
         // At another address or port, the last report came from another process.
         let has_moved = old.is_some_and(|old| {
             old.definition.port != definition.port || old.definition.address != definition.address

@@ -64,8 +64,8 @@ impl DesiredTags {
 
     /// Adopts the scope of a new membership. Drops the requested tags that it does not allow, and returns the reasons.
     pub(super) fn apply_scope(&mut self, scope: Option<&Scope>) -> Vec<Rejection> {
-        let refusals = scope.map(|scope| remove_forbidden(&mut self.requested, scope)).unwrap_or_default();
-        self.fixed = scope.map(|scope| scope.fixed_tags.clone()).unwrap_or_default();
+        let refusals = scope.map_or_default(|scope| remove_forbidden(&mut self.requested, scope));
+        self.fixed = scope.map_or_default(|scope| scope.fixed_tags.clone());
         self.merge();
         refusals
     }

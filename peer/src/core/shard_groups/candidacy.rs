@@ -277,7 +277,7 @@ impl OwnCandidacy {
 
     /// Ends the current number, and returns the shards that are lost with their tokens.
     pub(super) fn interrupt(&mut self, cx: &mut Context, reason: LossReason) -> BTreeMap<u32, u64> {
-        let held = self.submitted.take().map(|it| it.held).unwrap_or_default();
+        let held = self.submitted.take().map_or_default(|it| it.held);
         if !held.is_empty() {
             cx.log(self.line("SHARDS_LOST", held.len()).show("reason", reason));
             cx.emit(Effect::Candidacy(self.id, CandidacyEvent::Lost(reason)));

@@ -75,7 +75,7 @@ impl Node {
         match message {
             ChangeMessage::ChallengeRequest => {
                 let Some(connection) = self.connections.get_mut(&id) else { return };
-                let nonce = entropy().first_chunk().copied().map(u64::from_be_bytes).unwrap_or_default();
+                let nonce = entropy().first_chunk().copied().map_or_default(u64::from_be_bytes);
                 connection.origin.challenge = Some((nonce, self.clock.now() + CHALLENGE_TIME_MAX));
                 self.send(&[id], &Message::Link(LinkMessage::Change(ChangeMessage::Challenge(nonce))));
             }

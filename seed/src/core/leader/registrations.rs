@@ -288,7 +288,7 @@ impl Registrations {
 
     /// Closes a ballot and returns the requests to answer.
     pub(crate) fn close(&mut self, id: BallotId) -> Vec<RequestId> {
-        self.take(id).map(|ballot| ballot.requests).unwrap_or_default()
+        self.take(id).map_or_default(|ballot| ballot.requests)
     }
 
     fn take(&mut self, id: BallotId) -> Option<RegistrationBallot> {

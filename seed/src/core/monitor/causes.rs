@@ -95,7 +95,7 @@ impl Evidence<'_> {
                 (EventCause::Member(_, end), _) => self.of_end(*member, *end),
                 (_, claim) => {
                     let claim = claim.filter(|it| *it != Claims::WORK_FAILED);
-                    let claim = claim.map(|it| format!(" ({it})")).unwrap_or_default();
+                    let claim = claim.map_or_default(|it| format!(" ({it})"));
                     Some(format!("the program on {name} was the last to fail{claim}; read its errors"))
                 }
             }
@@ -112,7 +112,7 @@ impl Evidence<'_> {
             (_, InstanceChange::Removed) => Some(format!("{name} has withdrawn its instance")),
             _ if instance.is_draining => Some(format!("the instance on {name} is drained")),
             _ if instance.health == Health::Unhealthy => {
-                let reason = instance.reason.map(|it| format!(" ({it})")).unwrap_or_default();
+                let reason = instance.reason.map_or_default(|it| format!(" ({it})"));
                 Some(format!("the instance on {name} is unhealthy{reason}"))
             }
             _ => None,
@@ -171,7 +171,7 @@ impl Evidence<'_> {
     }
 
     fn with_warnings(&self, member: MemberId, state: &str) -> String {
-        let warnings = self.warnings_of(member.address).map(|it| format!("; it {it}")).unwrap_or_default();
+        let warnings = self.warnings_of(member.address).map_or_default(|it| format!("; it {it}"));
         format!("{} {state}{warnings}", self.name(member))
     }
 

@@ -242,7 +242,7 @@ pub(crate) fn of_drains(registry: &Registry) -> impl Iterator<Item = Problem> {
         members.add(member.address);
     }
     all.into_iter().map(|(reason, (since, members))| {
-        let text = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        let text = reason.map_or_default(|reason| format!(": {reason}"));
         Problem {
             since: Some(since),
             ..of_members(&kinds::DRAIN, &text, &members, ["is drained", "members are drained"], &text)

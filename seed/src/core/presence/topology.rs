@@ -59,7 +59,7 @@ impl Topology {
 
     /// Subtracts the links of a replaced or dropped report from `inbound_counts`.
     fn uncount(&mut self, before: Option<(MemberId, Links)>) {
-        for to in before.map(|(_, links)| links.to).unwrap_or_default() {
+        for to in before.map_or_default(|(_, links)| links.to) {
             let count = self.inbound_counts.get_mut(&to);
             let Some(count) = count else { panic!("the link to {to} was never counted") };
             *count -= 1;

@@ -56,8 +56,8 @@ pub(super) fn open(directory: &Path) -> io::Result<Database> {
         return Err(damaged("log.redb is empty"));
     }
     // The clone shares redb's lock, so no other process writes during the rewrite.
-    let locked = FileBackend::new(file.try_clone()?).map_err(open_error)?;
-    let database = verified(|builder| builder.create_with_backend(FileBackend::new(file)?))?;
+    let locked = FileBackend::new(file.try_clone()?);
+    let database = verified(|builder| builder.create_with_backend(FileBackend::new(file)))?;
     rewrite(&locked)?;
     Ok(database)
 }
@@ -96,7 +96,7 @@ fn rewrite(backend: &impl StorageBackend) -> io::Result<()> {
         backend.read(offset, &mut chunk)?;
         backend.write(offset, &chunk)?;
     }
-    backend.sync_data()
+    Ok(backend.sync_data()?)
 }
 
 pub(super) fn open_error(error: DatabaseError) -> io::Error {

@@ -5,12 +5,11 @@
 //! open the store exactly as long as it can read everything in it.
 
 use std::io;
-use std::ops::RangeBounds;
 
 use coterie_common::wire::codec::to_bytes;
 use coterie_common::{Version, VersionRange};
 use openraft::EntryPayload;
-use redb::{Database, ReadableTable, Table};
+use redb::{Database, KeyRange, ReadableTable, Table};
 
 use super::{LOG, META, disk_error, invalid, read_registry};
 use crate::raft::LogEntry;
@@ -97,9 +96,9 @@ pub(super) fn raise(meta: &mut MetaTable<'_>, version: Version) -> Result<(), re
 pub(super) fn delete_entries(
     log: &mut LogTable<'_>,
     meta: &mut MetaTable<'_>,
-    range: impl RangeBounds<u64> + Clone,
+    range: impl KeyRange<u64>,
 ) -> Result<(), redb::Error> {
-    let deleted_version = highest_version(log, range.clone())?;
+    let deleted_version = highest_version(log, &range)?;
     log.retain_in(range, |_, _| false)?;
     if deleted_version == Version::FIRST {
         return Ok(());
@@ -110,7 +109,7 @@ pub(super) fn delete_entries(
 }
 
 /// Returns the highest cluster version of the entries in `range`.
-fn highest_version(log: &LogTable<'_>, range: impl RangeBounds<u64>) -> Result<Version, redb::Error> {
+fn highest_version(log: &LogTable<'_>, range: impl KeyRange<u64>) -> Result<Version, redb::Error> {
     let mut highest = Version::FIRST;
     for row in log.range(range)? {
         let (_, entry) = row?;

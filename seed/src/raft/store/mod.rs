@@ -31,7 +31,7 @@ use coterie_common::wire::message::{History, LogPosition, SeedId};
 use coterie_common::{Histogram, Version};
 pub use file::{STORE_FILE, is_damaged};
 use openraft::EntryPayload;
-pub use redb::StorageBackend;
+pub use redb::{BackendError, StorageBackend};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;

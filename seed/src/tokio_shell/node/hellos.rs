@@ -33,7 +33,7 @@ impl Node {
             list: list.chain(first_epoch.map(first_epoch_entry)).collect(),
             history,
             directory: self.directories.own(),
-            key_changes: self.options.key.as_ref().map(|key| key.changes.clone()).unwrap_or_default(),
+            key_changes: self.options.key.as_ref().map_or_default(|key| key.changes.clone()),
         }
     }
 

@@ -104,8 +104,7 @@ impl Node {
         if entry.to_string() == self.options.own.to_string() {
             return;
         }
-        let at_once =
-            self.handshakes.redials.get(&seed).map(|redial| redial.at_once.clone()).unwrap_or_default();
+        let at_once = self.handshakes.redials.get(&seed).map_or_default(|redial| redial.at_once.clone());
         let auth = self.options.auth.clone();
         let work = async move { TaskEvent::Dialled(seed, dial::dial(&auth, entry, pause, &at_once).await) };
         report(self.task_events.0.clone(), work, move |cause| TaskEvent::Dialled(seed, Err(cause)));
@@ -162,7 +161,7 @@ impl Node {
         for seed in unknown {
             let mut histories = self.handshakes.hellos.values().filter_map(|hello| hello.history.as_ref());
             let reported = histories.find_map(|history| history.seeds.get(&seed));
-            let address = reported.map(|record| record.address.clone()).unwrap_or_default();
+            let address = reported.map_or_default(|record| record.address.clone());
             self.discover_at(seed, &address);
         }
     }
@@ -197,7 +196,7 @@ impl Node {
         let new: Vec<(SeedId, SeedEntry)> = new.into_iter().filter(is_new).collect();
         for seed in gone {
             let entry = self.handshakes.forget(seed);
-            let address = entry.map(|entry| entry.to_string()).unwrap_or_default();
+            let address = entry.map_or_default(|entry| entry.to_string());
             if seed == self.identity.id {
                 let own = self.options.own.to_string();
                 self.stop_once(Reason::from_close_reason(&removal_reason(self.core.registry(), seed, &own)));

@@ -42,7 +42,7 @@ impl Timer {
             match condition() {
                 Ok(true) => return Ok(self.elapsed().as_secs_f64()),
                 last if self.remaining().is_zero() => {
-                    let cause = last.err().map(|error| format!(": {error}")).unwrap_or_default();
+                    let cause = last.err().map_or_default(|error| format!(": {error}"));
                     return Err(io::Error::other(format!(
                         "timed out after {:.0?} waiting for {subject}{cause}",
                         self.limit

@@ -143,12 +143,12 @@ impl Open {
 
     /// Frees the slots of unanswered operations that can no longer change the key.
     fn drop_obsolete(&mut self, configs: &mut [Configuration]) {
-        for slot in 0..OPEN_MAX {
+        for (slot, open) in self.slots.iter_mut().enumerate() {
             let is_past = |op: &Op| {
                 configs.iter().all(|config| config.spent & (1 << slot) != 0 || config.key.is_obsolete(op))
             };
-            if matches!(&self.slots[slot], Some((_, op, false)) if is_past(op)) {
-                self.slots[slot] = None;
+            if matches!(open, Some((_, op, false)) if is_past(op)) {
+                *open = None;
                 configs.iter_mut().for_each(|config| config.spent &= !(1 << slot));
             }
         }

@@ -87,7 +87,7 @@ impl Catalogs {
                 Cow::Owned(without_registrations(logged))
             }
             Some(logged) if self.version_of(peer) == Version::FIFTH => Cow::Owned(without_extensions(logged)),
-            logged => logged.map(Cow::Borrowed).unwrap_or_default(),
+            logged => logged.map_or_default(Cow::Borrowed),
         }
     }
 

@@ -206,15 +206,15 @@ impl TcpConnections {
 
     /// Returns the IDs of a host's connections.
     pub(crate) fn of(&self, host: Host) -> Vec<u64> {
-        self.of.get(&host).map(|own| own.iter().copied().collect()).unwrap_or_default()
+        self.of.get(&host).map_or_default(|own| own.iter().copied().collect())
     }
 
     /// Removes and returns all held-back packets, in sending order.
     pub(crate) fn unstall(&mut self) -> Vec<(u64, usize, Packet)> {
         let mut released = Vec::new();
         for (id, connection) in &mut self.all {
-            for side in 0..2 {
-                released.extend(connection.stalled[side].drain(..).map(|packet| (*id, side, packet)));
+            for (side, stalled) in connection.stalled.iter_mut().enumerate() {
+                released.extend(stalled.drain(..).map(|packet| (*id, side, packet)));
             }
         }
         released

@@ -297,7 +297,7 @@ impl Simulation {
             let has_instances = self.max_version(Host::Peer(index)) >= Version::FIFTH;
             held.is_some_and(|held| {
                 core.view().members().any(|it| {
-                    let registered = logged.map(|all| all.registered_by(it.id)).unwrap_or_default();
+                    let registered = logged.map_or_default(|all| all.registered_by(it.id));
                     held.of(it.id) != logged.and_then(|all| all.of(it.id))
                         || (has_instances && held.registered_by(it.id) != registered)
                 })

@@ -216,7 +216,7 @@ impl Simulation {
         let sent = self.send_broadcasts(script.messages, &survivors)?;
         let reconnected = self.watch_overlay(begin + script.time)?;
         let measure = self.checker.end_measure();
-        Ok(measure.map(|measure| measure.finish(&sent, survivors.len(), reconnected)).unwrap_or_default())
+        Ok(measure.map_or_default(|measure| measure.finish(&sent, survivors.len(), reconnected)))
     }
 
     /// Sends `count` broadcasts from random survivors, about one per millisecond.

@@ -33,7 +33,8 @@ thread_local! {
 }
 
 /// Opens the simulation for an RNG seed, and discards any open one.
-#[unsafe(no_mangle)]
+// On other targets, an export of this name would replace the C library's `open`.
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C" fn open(rng_seed: u64) {
     let sim = Simulation::new(Plan::generate(rng_seed), Checker::new(invariants::all()), Sink::discard());
     OPEN.with_borrow_mut(|open| *open = Some(sim));

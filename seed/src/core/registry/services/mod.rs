@@ -319,7 +319,7 @@ impl Registry {
                 (Some(own), []) => own,
                 (own, registered) => {
                     let (sequence, advertised) =
-                        own.map(|own| (own.sequence, own.advertisement.clone())).unwrap_or_default();
+                        own.map_or_default(|own| (own.sequence, own.advertisement.clone()));
                     Arc::new(ServiceUpdate::new(
                         member,
                         sequence,

@@ -56,7 +56,7 @@ impl ShardGroups {
 
     /// Returns the owners of the group `name`.
     pub fn table(&self, name: &str) -> ShardTable {
-        self.groups.get(name).map(|group| ShardTable::new(&group.changes(None))).unwrap_or_default()
+        self.groups.get(name).map_or_default(|group| ShardTable::new(&group.changes(None)))
     }
 
     /// Returns the groups in which a candidate declines a shard, ordered by name.

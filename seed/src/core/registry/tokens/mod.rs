@@ -157,7 +157,7 @@ impl Registry {
                 restriction: known.and_then(|(.., restriction)| restriction.clone()),
                 is_revoked: self.admissions.is_revoked(id),
                 members: members.remove(&id).unwrap_or_default(),
-                usage: self.known_tokens.bounds_of(id).map(|bounds| self.usage(bounds)).unwrap_or_default(),
+                usage: self.known_tokens.bounds_of(id).map_or_default(|bounds| self.usage(bounds)),
                 last_read: None,
                 renewals: renewals.remove(&id).unwrap_or_default(),
                 is_kept: self.recorded_tokens.kept(id).is_some(),

@@ -82,7 +82,7 @@ struct Lock(FileBackend);
 
 impl Lock {
     fn take(file: &File, path: &Path) -> io::Result<Self> {
-        let lock = Lock(FileBackend::new(file.try_clone()?).map_err(open_error)?);
+        let lock = Lock(FileBackend::new(file.try_clone()?));
         let is_free = match lock.0.try_lock_range(Bound::Unbounded, Bound::Unbounded) {
             Ok(is_free) => is_free,
             // redb also runs without a lock on such a file system.

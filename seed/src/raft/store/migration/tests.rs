@@ -57,7 +57,7 @@ fn migrated(directory: &Path) -> Rows {
 
 /// Applies the log of migrated `rows` to their snapshot. Returns the registry at each index.
 fn replay(rows: &Rows) -> BTreeMap<u64, Registry> {
-    let mut registry: Registry = rows.meta.get("snapshot").map(|it| read(it).unwrap()).unwrap_or_default();
+    let mut registry: Registry = rows.meta.get("snapshot").map_or_default(|it| read(it).unwrap());
     let first = if rows.meta.contains_key("snapshot") { registry.applied() + 1 } else { 0 };
     let mut states = BTreeMap::from([(registry.applied(), registry.clone())]);
     for (&index, bytes) in rows.log.range(first..) {

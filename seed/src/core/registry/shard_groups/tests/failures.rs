@@ -30,7 +30,7 @@ impl Log {
     fn failures(&self) -> (Vec<(u16, u32)>, Vec<u32>) {
         let describe = |(id, count): (CandidateId, u32)| (id.member.address.port(), count);
         let group = self.store.failures().pop();
-        group.map(|it| (it.candidates.into_iter().map(describe).collect(), it.unowned)).unwrap_or_default()
+        group.map_or_default(|it| (it.candidates.into_iter().map(describe).collect(), it.unowned))
     }
 }
 

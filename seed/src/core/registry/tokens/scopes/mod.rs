@@ -61,7 +61,7 @@ impl Registry {
         let Some(scope) = token.scope() else { return Ok(()) };
         let tags = joiner.member_tags();
         scope.check_tags(&tags)?;
-        let usage = known.map(|known| known.usage).unwrap_or_default();
+        let usage = known.map_or_default(|known| known.usage);
         let has_same_token = self.known_tokens.members().get(&joiner.address) == Some(&id);
         let replaced = self.at(joiner.address).filter(|_| has_same_token);
         let freed = replaced.map_or(0, |member| tag_bytes(&member.tags));
