@@ -1,6 +1,5 @@
 //! `coterie explain`: shows how a death was detected, from the evidence that the seeds still store. `history` has its other subjects.
 
-use std::convert::Infallible;
 use std::str::FromStr;
 
 use clap::ValueEnum;
@@ -30,9 +29,9 @@ pub enum DeathSelector {
 }
 
 impl FromStr for DeathSelector {
-    type Err = Infallible;
+    type Err = !;
 
-    fn from_str(word: &str) -> Result<Self, Infallible> {
+    fn from_str(word: &str) -> Result<Self, !> {
         let address = || word.parse().ok().map(DeathSelector::At);
         let number = || word.trim_start_matches('#').parse().ok().map(|n| DeathSelector::Of(Incarnation(n)));
         let last = (word == "last").then_some(DeathSelector::Last);

@@ -1,6 +1,5 @@
 //! A shared whiteboard. Start several instances, open the page of each, and draw.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -27,7 +26,7 @@ async fn draw(State(board): State<Arc<Whiteboard>>, Json(stroke): Json<Stroke>) 
 }
 
 /// Streams the existing strokes, and then each new one, as server-sent events.
-async fn strokes(State(board): State<Arc<Whiteboard>>) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
+async fn strokes(State(board): State<Arc<Whiteboard>>) -> Sse<impl Stream<Item = Result<Event, !>>> {
     let strokes = board.strokes.subscribe();
     Sse::new(unfold((strokes, 0), |(mut strokes, shown)| async move {
         let stroke = strokes.wait_for(|all| all.len() > shown).await.ok()?[shown];

@@ -1,6 +1,5 @@
 //! Calls that a cluster at version 3 rejects, while other calls keep changing the same record.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use coterie::{Error, LocalMember, LocalSeed, ServiceInstance};
@@ -56,7 +55,7 @@ async fn assert_rejected<T>(call: impl Future<Output = Result<T, Error>>, mut ch
             change(number);
             tokio::task::yield_now().await;
         }
-        std::future::pending::<Infallible>().await
+        std::future::pending::<!>().await
     };
     tokio::select! {
         never = changes => match never {},

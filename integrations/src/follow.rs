@@ -2,7 +2,6 @@
 //!
 //! A seed opens such a session to itself, because it publishes view changes only to its sessions.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +56,7 @@ async fn follow_session(
     known: &watch::Sender<KnownMembers>,
     leaders: &watch::Sender<KnownLeaders>,
     catalog: &watch::Sender<Option<Arc<Catalog>>>,
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     wait_for_rejoins(session, known).await?;
     session.send(SessionMessage::Cluster(None));
     session.send(SessionMessage::Observe { linearizable: false });

@@ -84,7 +84,7 @@ pub async fn is_member(stream: &UnixStream) -> io::Result<bool> {
 
 /// Returns the statement in a member's request.
 pub fn parse_request(bytes: &[u8]) -> Result<ExitStatement, &'static str> {
-    let line = std::str::from_utf8(bytes).ok().and_then(|it| it.strip_prefix(PREFIX)?.strip_suffix('\n'));
+    let line = std::str::from_utf8(bytes).ok().and_then(|it| it.strip_circumfix(PREFIX, '\n'));
     line.ok_or("expected one line of at most 512 bytes, in one message")?.parse()
 }
 

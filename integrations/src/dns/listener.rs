@@ -1,7 +1,6 @@
 //! The UDP socket and the TCP listener of `--dns`, and the thread that serves them.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -154,7 +153,7 @@ async fn serve_connection(
     mut stream: TcpStream,
     client: SocketAddr,
     responder: Arc<Responder>,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     loop {
         timeout(EXCHANGE_TIMEOUT, exchange(&mut stream, client, &responder)).await??;
         // A client that pipelines large queries must not keep the thread from following the view.

@@ -153,7 +153,7 @@ impl DnsServer {
 
 /// Parses `--dns-domain` into lower case, without a final dot.
 fn parse_domain(text: &str) -> Result<String, String> {
-    let domain = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+    let domain = text.trim_suffix('.').to_ascii_lowercase();
     let is_label = |label: &str| {
         (1..=LABEL_BYTES_MAX).contains(&label.len())
             && label.trim_matches('-') == label

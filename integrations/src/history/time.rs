@@ -10,7 +10,7 @@ const MIDNIGHT: &str = "0000-00-00T00:00:00";
 /// Parses a duration before `now`, or a date with an optional time. A time without an offset is in UTC.
 pub fn parse_time(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     let text = text.trim();
-    let ago = humantime::parse_duration(text.strip_suffix(" ago").unwrap_or(text)).ok();
+    let ago = humantime::parse_duration(text.trim_suffix(" ago")).ok();
     let since_1970 =
         ago.map(|ago| now.since(Timestamp::default()).saturating_sub(ago)).or_else(|| parse_date(text));
     since_1970.map(|time| Timestamp::default().after(time)).ok_or_else(|| {

@@ -18,7 +18,6 @@
 //! A browser sends requests for any page that it shows, so a write must not come from another site. Without a token,
 //! the `Origin` header must name this server by its IP address, because a DNS name can be pointed at this host.
 
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 
 use axum::extract::{FromRequestParts, Request, State};
@@ -285,9 +284,9 @@ fn is_monitor(request: &Parts) -> bool {
 pub(crate) struct MaySeeMembers(pub(crate) bool);
 
 impl FromRequestParts<HttpState> for MaySeeMembers {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(request: &mut Parts, shared: &HttpState) -> Result<Self, Infallible> {
+    async fn from_request_parts(request: &mut Parts, shared: &HttpState) -> Result<Self, !> {
         if run_check(check_members_read, request, shared).is_ok() {
             return Ok(MaySeeMembers(true));
         }
@@ -312,9 +311,9 @@ impl FromRequestParts<HttpState> for MaySeeMembers {
 pub(crate) struct Requester(pub(crate) String);
 
 impl<S: Sync> FromRequestParts<S> for Requester {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, !> {
         let client = request.extensions.get::<Endpoints>().map(|ends| format!(" by {}", ends.client()));
         Ok(Requester(format!("requested over HTTP{}", client.unwrap_or_default())))
     }

@@ -1,6 +1,5 @@
 //! The routes with which a client campaigns in an election or owns shards, through a peer.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,7 +48,7 @@ pub(crate) fn is_candidate_path(path: &str) -> bool {
 
 /// Returns the candidate's ID if `path` is that of a renewal.
 pub(crate) fn renewed_candidate(path: &str) -> Option<&str> {
-    path.strip_prefix("/v1/candidates/")?.strip_suffix("/renew")
+    path.strip_circumfix("/v1/candidates/", "/renew")
 }
 
 #[derive(Debug, Deserialize)]
@@ -287,7 +286,7 @@ async fn stream(
         let mut batch = Vec::new();
         events.recv_many(&mut batch, LINES_PER_WRITE_MAX).await;
         let text: String = batch.iter().filter_map(line).collect();
-        (!batch.is_empty()).then_some((Ok::<_, Infallible>(text), events))
+        (!batch.is_empty()).then_some((Ok::<_, !>(text), events))
     });
     Ok(([(CONTENT_TYPE, JSON_LINES)], Body::from_stream(lines)).into_response())
 }

@@ -1,6 +1,5 @@
 //! The sender of a request: a proxy, or a process at `--socket`, which may declare that its work ends with it.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Once};
 
 use axum::extract::FromRequestParts;
@@ -33,9 +32,9 @@ pub(crate) enum Client {
 }
 
 impl<S: Sync> FromRequestParts<S> for Client {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, !> {
         let client = request.extensions.get::<Client>().filter(|_| !is_forwarded(&request.headers));
         Ok(client.cloned().unwrap_or(Client::Indirect))
     }

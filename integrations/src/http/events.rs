@@ -3,7 +3,6 @@
 //! A `view` event has all members, and a `changes` event has one update. The event ID is a cursor, so a client that
 //! reconnects resumes where it stopped. If the node no longer has the changes after that cursor, it sends a new `view`.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -39,7 +38,7 @@ const SEND_DELAY: Duration = Duration::from_millis(10);
 pub(crate) async fn events(
     State(shared): State<HttpState>,
     headers: HeaderMap,
-) -> Result<Sse<impl Stream<Item = Result<Sent, Infallible>>>, Problem> {
+) -> Result<Sse<impl Stream<Item = Result<Sent, !>>>, Problem> {
     let permit = shared.acquire_reader_permit()?;
     let cursor = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     let known = shared.known.subscribe();

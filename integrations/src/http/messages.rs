@@ -3,7 +3,6 @@
 //! A message of 1 MiB can take 6 MiB as JSON, and axum's `Sse` would build that for each client. This module encodes a
 //! message piece by piece instead, as fast as the client reads it.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -64,7 +63,7 @@ pub(crate) async fn messages(
         Some((event.unwrap_or_else(|_| Some(EventText::whole(":\n\n".to_owned())))?, reader))
     });
     let writes = events.flat_map(iter).ready_chunks(PIECES_PER_WRITE_MAX);
-    let body = Body::from_stream(writes.map(|pieces| Ok::<_, Infallible>(pieces.concat())));
+    let body = Body::from_stream(writes.map(|pieces| Ok::<_, !>(pieces.concat())));
     Ok(([(CONTENT_TYPE, "text/event-stream")], body))
 }
 

@@ -1,6 +1,5 @@
 //! The peer's implementation of the interface that the HTTP server and the hooks use.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -288,7 +287,7 @@ async fn forward_topic(
     topics: &Topics,
     topic: Topic,
     known: &watch::Sender<KnownTopic>,
-) -> Result<Infallible, Rejection> {
+) -> Result<!, Rejection> {
     let mut subscription = topics.watch(topic).await?;
     loop {
         known.send_replace(Some(Ok(subscription.next().await?)));

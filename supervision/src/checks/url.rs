@@ -99,7 +99,7 @@ impl Url {
     pub(super) fn host_header(&self) -> String {
         let authority = self.authority.to_string();
         let default = format!(":{}", default_port(self.is_https));
-        authority.strip_suffix(&default).unwrap_or(&authority).to_owned()
+        authority.trim_suffix(&default).to_owned()
     }
 
     /// Resolves the `Location` header of a redirect from this URL. Only a relative one keeps the password.

@@ -20,7 +20,7 @@ enum KnobValue {
 impl KnobValue {
     fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
-        let within = |begin: &str| text.strip_prefix(begin)?.strip_suffix(')').map(str::trim);
+        let within = |begin: &str| text.strip_circumfix(begin, ')').map(str::trim);
         if let Some(count) = within("Duration::from_secs(") {
             return Some(KnobValue::Time(number(count)? * 1_000.0));
         }

@@ -208,7 +208,7 @@ fn allows_address(rule: &str, address: &str) -> bool {
     if let Ok(ip) = address.parse::<IpAddr>() {
         return rule.parse() == Ok(ip) || rule.parse::<IpNet>().is_ok_and(|network| network.contains(&ip));
     }
-    let canonical = |name: &str| name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
+    let canonical = |name: &str| name.trim_suffix('.').to_ascii_lowercase();
     let (rule, address) = (canonical(rule), canonical(address));
     rule.strip_prefix('*').map_or(rule == address, |domain| is_host(&address) && address.ends_with(domain))
 }

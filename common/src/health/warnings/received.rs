@@ -54,7 +54,7 @@ fn name_in<'a>(key: &'a str, kind: &Kind) -> Option<&'a str> {
         Detail::Public | Detail::PublicOnSeeds | Detail::Private => key,
     };
     match kind.around_name() {
-        Some((before, after)) => key.strip_prefix(before)?.strip_suffix(after),
+        Some((before, after)) => key.strip_circumfix(before, after),
         None => (key == kind.key).then_some(""),
     }
 }

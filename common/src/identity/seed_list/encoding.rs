@@ -14,20 +14,16 @@ pub(super) enum Encoding {
 impl Encoding {
     /// Detects the encoding of `bytes`, and decodes them.
     pub(super) fn decode(bytes: &[u8]) -> Result<(Encoding, String), String> {
-        let utf16 = |encoding, unit: fn([u8; 2]) -> u16| {
-            let (pairs, rest) = bytes.as_chunks();
-            let text = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>();
-            match text {
-                Ok(text) if rest.is_empty() && !text.contains('\0') => Ok((encoding, text)),
-                Ok(_) | Err(_) => Err("is not UTF-8 or UTF-16 text; save it as UTF-8".to_owned()),
-            }
+        let utf16 = |encoding, text: Result<String, _>| match text {
+            Ok(text) if !text.contains('\0') => Ok((encoding, text)),
+            Ok(_) | Err(_) => Err("is not UTF-8 or UTF-16 text; save it as UTF-8".to_owned()),
         };
         match bytes {
             [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
                 Err("is a spreadsheet workbook or an archive; save the list as CSV".to_owned())
             }
-            [0xff, 0xfe, ..] | [_, 0, ..] => utf16(Encoding::Utf16Le, u16::from_le_bytes),
-            [0xfe, 0xff, ..] | [0, ..] => utf16(Encoding::Utf16Be, u16::from_be_bytes),
+            [0xff, 0xfe, ..] | [_, 0, ..] => utf16(Encoding::Utf16Le, String::from_utf16le(bytes)),
+            [0xfe, 0xff, ..] | [0, ..] => utf16(Encoding::Utf16Be, String::from_utf16be(bytes)),
             _ => Ok(match std::str::from_utf8(bytes) {
                 Ok(text) => (Encoding::Utf8, text.to_owned()),
                 Err(_) => (Encoding::Latin1, bytes.iter().copied().map(char::from).collect()),

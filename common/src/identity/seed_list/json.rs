@@ -78,7 +78,7 @@ fn from_str<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Problem> {
             error.to_string()
         };
         let position = format!(" at line {} column {}", error.line(), error.column());
-        (Some(error.line()), message.strip_suffix(&position).unwrap_or(&message).to_owned())
+        (Some(error.line()), message.trim_suffix(&position).to_owned())
     })
 }
 

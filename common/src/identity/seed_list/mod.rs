@@ -195,7 +195,7 @@ fn is_blank(c: char) -> bool {
 /// Splits `host:port` or `[v6]:port` into the host, without brackets, and the port.
 pub fn split_host_port(word: &str) -> Result<(&str, &str), String> {
     let (host, port) = word.rsplit_once(':').ok_or_else(|| format!("{word:?} is not `ip:port`"))?;
-    let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
+    let bare = host.strip_circumfix('[', ']');
     match (bare, host.contains(':')) {
         (Some(v6), _) => Ok((v6, port)),
         (None, false) => Ok((host, port)),
@@ -232,7 +232,7 @@ pub fn parse_port(text: &str) -> Result<u16, String> {
 /// Parses an IP address or a host name into its canonical form. An IPv6 address loses its brackets. A host name loses
 /// its final dot and is converted to lower case.
 pub fn parse_host(text: &str) -> Result<String, String> {
-    let bracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let bracketed = text.strip_circumfix('[', ']');
     if let Ok(ip) = bracketed.map_or_else(|| text.parse(), |v6| v6.parse::<Ipv6Addr>().map(IpAddr::V6)) {
         return if ip.to_canonical().is_unspecified() {
             Err(format!("{text:?} is a wildcard address, which other nodes cannot connect to"))
@@ -244,7 +244,7 @@ pub fn parse_host(text: &str) -> Result<String, String> {
     let is_label = |l: &str| {
         (1..=63).contains(&l.len()) && l.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
     };
-    let name = text.strip_suffix('.').unwrap_or(text);
+    let name = text.trim_suffix('.');
     if !looks_numeric && name.len() <= 253 && name.split('.').all(is_label) {
         Ok(name.to_ascii_lowercase())
     } else {

@@ -21,13 +21,9 @@ pub fn read_text(file: &Path) -> io::Result<String> {
 
 /// Decodes UTF-8 or UTF-16, and removes the byte order mark. UTF-16 without a mark must start with an ASCII character.
 fn decode_text(bytes: &[u8]) -> io::Result<String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, []) = bytes.as_chunks::<2>() else { return None };
-        char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>().ok()
-    };
     let text = match bytes {
-        [0xff, 0xfe, ..] | [1..0x80, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..0x80, ..] => utf16(u16::from_be_bytes),
+        [0xff, 0xfe, ..] | [1..0x80, 0, ..] => String::from_utf16le(bytes).ok(),
+        [0xfe, 0xff, ..] | [0, 1..0x80, ..] => String::from_utf16be(bytes).ok(),
         _ => String::from_utf8(bytes.to_vec()).ok(),
     };
     match text.filter(|text| !text.contains('\0')) {

@@ -157,7 +157,7 @@ pub fn parse_with_advice<C: Parser>(advice: Option<&str>) -> Result<C, Failure> 
 
 /// Condenses a clap error to one line: the problem, any suggestion, and a pointer to `--help`.
 fn one_line(text: &str, advice: Option<&str>) -> String {
-    let text = text.strip_prefix("error: ").unwrap_or(text);
+    let text = text.trim_prefix("error: ");
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let is_footer = |line: &str| line.starts_with("Usage:") || line.starts_with("For more information");
     let (tips, problem): (Vec<&str>, Vec<&str>) =

@@ -3,7 +3,6 @@
 //! Every such wait goes through one [`Startup`]. The user thus always learns the cause, and one time limit covers all
 //! waits together.
 
-use std::convert::Infallible;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -87,7 +86,7 @@ impl Startup {
 
     /// Reports the service as started once the node has to wait, and then feeds the watchdog. Otherwise the service
     /// manager would hold up the boot until the wait ends.
-    pub async fn report_started(&self) -> Infallible {
+    pub async fn report_started(&self) -> ! {
         let _ = timeout(FIRST_ATTEMPT_TIME_MAX, self.paused.notified()).await;
         let mut heartbeat = notify::Heartbeat::start();
         loop {

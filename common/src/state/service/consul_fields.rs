@@ -49,7 +49,7 @@ impl TaggedAddress {
         let authority = authority.filter(|it| !it.is_empty()).unwrap_or(&self.address);
         let host = match split_host_port(authority) {
             Ok((host, port)) if port.parse::<u16>().is_ok() => host,
-            _ => authority.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(authority),
+            _ => authority.strip_circumfix('[', ']').unwrap_or(authority),
         };
         if host.is_empty() || host.contains(['/', '@']) { &self.address } else { host }
     }

@@ -12,7 +12,6 @@ mod admission;
 pub(crate) mod socket;
 mod table;
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -213,7 +212,7 @@ impl RunningServer {
             let (running, activity) = (Arc::clone(self), Arc::clone(activity));
             async move {
                 let response = running.respond(request.map(Body::new), &activity).await;
-                Ok::<_, Infallible>(response.map(|body| guard.attach(body)))
+                Ok::<_, !>(response.map(|body| guard.attach(body)))
             }
         });
         let connection = http1::Builder::new()

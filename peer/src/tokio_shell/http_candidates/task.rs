@@ -3,7 +3,6 @@
 //! If the client has declared that its work ends with its process, the exit of that process ends the wait.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -120,7 +119,7 @@ struct Candidate {
 
 impl Candidate {
     /// Serves the client until the candidate ends.
-    async fn serve(&mut self, events: &Events) -> Result<Infallible, Ending> {
+    async fn serve(&mut self, events: &Events) -> Result<!, Ending> {
         send(events, CandidateEvent::Waiting { candidate: self.slot.id.clone() })?;
         loop {
             if self.is_stopping && self.held.is_empty() {

@@ -106,7 +106,7 @@ async fn lock_directory(path: &Path) -> Result<(File, String), String> {
     if !bytes.starts_with(HEADER.as_bytes()) && bytes.iter().any(|byte| *byte != 0) {
         return Err(format!("will not overwrite {LOCK_FILE}, because Coterie did not write it"));
     }
-    Ok((file, String::from_utf8_lossy(&bytes).into_owned()))
+    Ok((file, String::from_utf8_lossy_owned(bytes)))
 }
 
 /// Returns the exits in the record of a predecessor that has held the lock `own`, if that proves them.

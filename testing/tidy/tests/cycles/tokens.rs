@@ -51,7 +51,7 @@ fn after_comment(source: &str) -> Option<&str> {
 
 /// If `source` starts with a string or a character, returns the text after it.
 fn after_literal(source: &str) -> Option<&str> {
-    let source = source.strip_prefix(['b', 'c']).unwrap_or(source);
+    let source = source.trim_prefix(['b', 'c']);
     if let Some(raw) = source.strip_prefix('r') {
         let (hashes, quoted) = raw.split_at(raw.find(|c| c != '#')?);
         return Some(quoted.strip_prefix('"')?.split_once(&format!("\"{hashes}"))?.1);

@@ -265,7 +265,7 @@ pub(crate) fn is_host(text: &str) -> bool {
     if let Ok(ip) = text.parse::<IpAddr>() {
         return !ip.to_canonical().is_unspecified();
     }
-    let name = text.strip_suffix('.').unwrap_or(text);
+    let name = text.trim_suffix('.');
     let is_label = |label: &str| {
         (1..=LABEL_BYTES_MAX).contains(&label.len())
             && !label.starts_with('-')
