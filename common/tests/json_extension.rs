@@ -108,7 +108,7 @@ fn requests_decode_to_session_messages() {
         assert_eq!(request(&text), Message::Session(expected));
     }
     let announcement = request(&json!({"type": "COTERIE_EXTEND", "version": 4, "release": "1"}));
-    assert!(matches!(announcement, Message::Versions(build) if build.versions.max == Version::FOURTH));
+    std::assert_matches!(announcement, Message::Versions(build) if build.versions.max == Version::FOURTH);
     assert_eq!(
         request(&json!({"type": "COTERIE_CLOSE", "later": 1})),
         Message::Close(CloseReason::ShuttingDown)

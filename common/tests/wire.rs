@@ -186,8 +186,8 @@ proptest! {
 
 #[test]
 fn unknown_version_is_rejected() {
-    assert!(matches!(decode(&[9, 1, 2]), Err(CodecError::Version(9))));
-    assert!(matches!(decode(&[]), Err(CodecError::Empty)));
+    std::assert_matches!(decode(&[9, 1, 2]), Err(CodecError::Version(9)));
+    std::assert_matches!(decode(&[]), Err(CodecError::Empty));
 }
 
 #[test]
@@ -212,9 +212,7 @@ fn gossip_with_wrong_hash_is_rejected() {
         decode(text.as_bytes()).map(|decoded| decoded.message)
     };
     let right = RumorId::of_content(b"hi").to_string();
-    assert!(
-        matches!(gossip(&right), Ok(Some(Message::Link(LinkMessage::Gossip(rumor)))) if rumor.has_valid_id())
-    );
+    std::assert_matches!(gossip(&right), Ok(Some(Message::Link(LinkMessage::Gossip(rumor)))) if rumor.has_valid_id());
     assert!(gossip(&"0".repeat(64)).is_err());
 }
 

@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(next(&mut messages), None);
         feed.end();
         assert_eq!(next_or_missed(&mut messages), Some(Err(u64::MAX)));
-        assert!(matches!(messages.next_or_missed().now_or_never(), Some(None)));
+        std::assert_matches!(messages.next_or_missed().now_or_never(), Some(None));
     }
 
     #[test]

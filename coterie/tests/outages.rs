@@ -83,7 +83,7 @@ async fn restore_resets_epochs_and_later_deaths_are_delivered() {
         wait_for_change(&mut changes, "the reset", |change| change.event == ViewEvent::EpochsReset).await;
     assert!(reset.view.epoch < before && reset.view.at(member.address()).unwrap().tags["round"] == "9");
     assert_eq!(changes.next().await.unwrap().event, ViewEvent::Missed);
-    assert!(matches!(with_deadline("the gap", deaths.next()).await, Some(DeathEvent::Gap { .. })));
+    std::assert_matches!(with_deadline("the gap", deaths.next()).await, Some(DeathEvent::Gap { .. }));
     let victim = id(&join().await);
     assert!(victim.incarnation.0 < before.0, "the epoch is reused");
     let death = with_deadline("the death", deaths.next()).await;

@@ -22,11 +22,11 @@ async fn member_joins_secure_cluster_with_token() {
         matches!(&rejected, Error::NotAdmitted(reason) if reason.contains("requires a token")),
         "{rejected}"
     );
-    assert!(matches!(join().token("12").await.unwrap_err(), Error::Usage(_)));
+    std::assert_matches!(join().token("12").await.unwrap_err(), Error::Usage(_));
     let token = Token::signed(&read_key(&key_file).unwrap().secret, 1, wall().after(DEADLINE), 2).to_string();
     let one = join().token(&token).await.unwrap();
     let token_file = directory.path().join("join.token");
-    assert!(matches!(join().token_file(&token_file).await.unwrap_err(), Error::Usage(_)));
+    std::assert_matches!(join().token_file(&token_file).await.unwrap_err(), Error::Usage(_));
     std::fs::write(&token_file, format!("\u{feff}{token}\r\n")).unwrap();
     let other = join().token_file(&token_file).await.unwrap();
     assert!(crate::member::confirm(&one, other.id().unwrap()).await);

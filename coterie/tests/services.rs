@@ -100,15 +100,15 @@ async fn concurrent_changes_of_services_and_tags_all_commit() {
 async fn invalid_changes_are_rejected_and_change_nothing() {
     let cluster = TestCluster::start(1).await.unwrap();
     let member = join(&cluster).await;
-    assert!(matches!(member.advertise("Web", 80).await, Err(Error::Usage(_))));
-    assert!(matches!(member.advertise("web", 0).await, Err(Error::Usage(_))));
-    assert!(matches!(member.set_healthy("web", true).await, Err(Error::Usage(_))));
+    std::assert_matches!(member.advertise("Web", 80).await, Err(Error::Usage(_)));
+    std::assert_matches!(member.advertise("web", 0).await, Err(Error::Usage(_)));
+    std::assert_matches!(member.set_healthy("web", true).await, Err(Error::Usage(_)));
     assert_eq!(member.withdraw("web").await, Ok(()));
     assert_eq!(*member.catalog(), Catalog::default());
     for number in 0..SERVICES_PER_MEMBER_MAX {
         member.advertise(format!("s{number}"), 80).await.unwrap();
     }
-    assert!(matches!(member.advertise("web", 80).await, Err(Error::Limit(_))));
+    std::assert_matches!(member.advertise("web", 80).await, Err(Error::Limit(_)));
     member.set_draining(true).await.unwrap();
     assert_eq!(member.catalog().names().count(), SERVICES_PER_MEMBER_MAX);
 
@@ -122,7 +122,7 @@ async fn member_keeps_its_catalog_without_a_quorum() {
     let member = join(&cluster).await;
     member.advertise("web", 81).await.unwrap();
     cluster.seeds.remove(0).stop().await;
-    assert!(matches!(member.set_healthy("web", false).await, Err(Error::Unsure(_))));
+    std::assert_matches!(member.set_healthy("web", false).await, Err(Error::Unsure(_)));
     assert_eq!(ports(&member.catalog()), [81]);
 }
 
@@ -174,11 +174,14 @@ async fn invalid_registrations_are_rejected_and_change_nothing() {
     member.advertise("api", 81).await.unwrap();
     member.register(web.clone()).await.unwrap();
     let before = member.catalog();
-    assert!(matches!(member.register(web.clone().with_id("api")).await, Err(Error::Usage(_))));
-    assert!(matches!(member.advertise("web", 81).await, Err(Error::Usage(_))));
-    assert!(matches!(member.register(web.clone().with_weight(0)).await, Err(Error::Usage(_))));
-    assert!(matches!(member.register(web.clone().with_tag("x".repeat(9_000))).await, Err(Error::Limit(_))));
-    assert!(matches!(member.set_instance_health("api", Health::Healthy).await, Err(Error::Usage(_))));
+    std::assert_matches!(member.register(web.clone().with_id("api")).await, Err(Error::Usage(_)));
+    std::assert_matches!(member.advertise("web", 81).await, Err(Error::Usage(_)));
+    std::assert_matches!(member.register(web.clone().with_weight(0)).await, Err(Error::Usage(_)));
+    std::assert_matches!(
+        member.register(web.clone().with_tag("x".repeat(9_000))).await,
+        Err(Error::Limit(_))
+    );
+    std::assert_matches!(member.set_instance_health("api", Health::Healthy).await, Err(Error::Usage(_)));
     assert_eq!((member.deregister("none").await, member.register(web).await), (Ok(()), Ok(())));
     assert_eq!(member.catalog(), before);
 }

@@ -204,10 +204,10 @@ async fn errors_name_their_cause() {
     let member = member(&cluster).await;
     for (name, shards) in [("a b", 1), (JOBS, 0), (JOBS, GROUP_SHARDS_MAX + 1)] {
         let group = member.shard_group(name, shards);
-        assert!(matches!(
+        std::assert_matches!(
             (group.join().await, group.watch().await),
             (Err(Error::Usage(_)), Err(Error::Usage(_)))
-        ));
+        );
     }
     let mut candidacies = vec![candidate(&member, 4).await];
     let other = member.shard_group(JOBS, 8);
@@ -224,7 +224,7 @@ async fn errors_name_their_cause() {
     let watch = |number: usize| member.shard_group(format!("g{number}"), 1).watch();
     let mut watches = with_deadline("the watches", join_all((0..WATCHED_TOPICS_MAX).map(watch))).await;
     assert!(watches.iter().all(|watch| watch.as_ref().unwrap().current().shard_owner(0).is_none()));
-    assert!(matches!(watch(WATCHED_TOPICS_MAX).await, Err(Error::Limit(_))));
+    std::assert_matches!(watch(WATCHED_TOPICS_MAX).await, Err(Error::Limit(_)));
     watches.pop();
     with_deadline("a further watch", watch(WATCHED_TOPICS_MAX)).await.unwrap();
 }

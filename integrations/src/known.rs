@@ -201,9 +201,7 @@ mod tests {
         let mut known = KnownMembers::default();
         assert_eq!(known.next_update(None), None, "there is no view yet");
         known.reset(View::new(Epoch(4), []), Arc::default());
-        assert!(
-            matches!(known.next_update(None), Some((_, Update::View(view, _))) if view.epoch == Epoch(4))
-        );
+        std::assert_matches!(known.next_update(None), Some((_, Update::View(view, _))) if view.epoch == Epoch(4));
         (5..=7).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch), Arc::default()));
         let next = |cursor| match known.next_update(Some(Cursor { epoch: Epoch(cursor), ..known.cursor() })) {
             Some((_, Update::Step(step))) => Some(step.epoch.0),
@@ -275,7 +273,7 @@ mod tests {
         (1..=last).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch), Arc::default()));
         let next =
             |cursor| known.next_update(Some(Cursor { epoch: Epoch(cursor), ..known.cursor() })).unwrap().1;
-        assert!(matches!(next(2), Update::View(..)));
-        assert!(matches!(next(3), Update::Step(step) if step.epoch == Epoch(4)));
+        std::assert_matches!(next(2), Update::View(..));
+        std::assert_matches!(next(3), Update::Step(step) if step.epoch == Epoch(4));
     }
 }

@@ -66,7 +66,7 @@ fn each_connection_negotiates_its_own_version() {
         };
         assert!(reason.contains("199-200") && reason.contains(&own), "{reason}");
         // A probe states no versions, so it works between any two releases.
-        assert!(matches!(exchange(node, std::slice::from_ref(&ping))[..], [.., Message::Pong { .. }]));
+        std::assert_matches!(exchange(node, std::slice::from_ref(&ping))[..], [.., Message::Pong { .. }]);
     }
     cluster.poll_logs();
     assert!(cluster.seen.iter().all(|(_, event)| event.event != "DEAD_CONFIRMED"));

@@ -177,8 +177,8 @@ fn instance_has_its_worst_health_and_that_weight() {
     let checks = json!([{"ttl": "10s", "initial_health": "healthy"}, {"ttl": "20s", "id": "disk"}]);
     peer.register("web", json!({"service": "web", "weight": 9, "degraded_weight": 0, "checks": checks}))
         .unwrap();
-    assert!(matches!(peer.report(None, Healthy), Err(RegistrationError::Invalid(_))));
-    assert!(matches!(peer.report(Some("web:2"), Healthy), Err(RegistrationError::UnknownCheck(_))));
+    std::assert_matches!(peer.report(None, Healthy), Err(RegistrationError::Invalid(_)));
+    std::assert_matches!(peer.report(Some("web:2"), Healthy), Err(RegistrationError::UnknownCheck(_)));
     peer.report(Some("disk"), Degraded).unwrap();
     peer.report(Some("disk"), Healthy).unwrap();
     peer.wait(10);
@@ -269,7 +269,7 @@ fn refusal_returns_to_the_last_accepted_definition() {
     let mut expected = ServiceInstance::new("web", 1).with_health(Unhealthy);
     expected.reason = Some("web:1: no report in time".to_owned());
     assert_eq!(peer.published().pop(), Some(Some(expected)));
-    assert!(matches!(&*decision.borrow(), Some(Err(RegistrationError::Refused(_)))));
+    std::assert_matches!(&*decision.borrow(), Some(Err(RegistrationError::Refused(_))));
     assert_eq!(peer.table.refused, 2);
 }
 

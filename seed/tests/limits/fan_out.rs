@@ -248,7 +248,7 @@ fn only_current_members_get_changes_without_tags() {
         panic!("{sent:?}")
     };
     assert_eq!((&current[..], &others[..]), (&[SessionId(0)][..], &[SessionId(1), SessionId(2)][..]));
-    assert!(matches!(compact[..], [CompactChange::SameTags { .. }]));
+    std::assert_matches!(compact[..], [CompactChange::SameTags { .. }]);
     assert_eq!(CompactChange::expand(compact.clone(), &view).unwrap(), *changes);
     fleet.set_tag("new".to_owned());
     assert_eq!(fleet.take_pushes(), [3], "new tags go to all in full");

@@ -121,7 +121,7 @@ impl TwoSeeds {
                 self.pending.extend([(0, Input::Committed(commit())), (1, Input::Committed(commit()))]);
             }
             Effect::Push { to, message: Message::Session(SessionMessage::Changes { changes, .. }) } => {
-                assert!(matches!(changes[..], [ref change] if matches!(change.event, Event::Died(..))));
+                std::assert_matches!(changes[..], [ref change] if matches!(change.event, Event::Died(..)));
                 self.notified[at] += to.len();
             }
             _ => {}

@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn versions_frame_may_have_unknown_fields() {
         let frame = br#"{"type":"COTERIE_VERSIONS","min":1,"max":9,"release":"7.0.0-rc.1","more":[1]}"#;
-        assert!(matches!(decode(frame).unwrap().message, Some(Message::Versions(_))));
+        std::assert_matches!(decode(frame).unwrap().message, Some(Message::Versions(_)));
     }
 
     #[test]

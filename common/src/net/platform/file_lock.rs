@@ -35,7 +35,7 @@ mod tests {
         let take = || FileLock::take(file.reopen().unwrap());
         let lock = take().unwrap();
         let _inherited = lock.file().try_clone().unwrap();
-        assert!(matches!(take(), Err(TryLockError::WouldBlock)));
+        std::assert_matches!(take(), Err(TryLockError::WouldBlock));
         drop(lock);
         take().unwrap();
     }

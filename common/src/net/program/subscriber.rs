@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn invalid_filter_is_a_usage_error() {
         let failure = filter("warn,openraft=loud").unwrap_err();
-        assert!(matches!(failure, Failure::Usage(_)));
+        std::assert_matches!(failure, Failure::Usage(_));
         assert!(failure.to_string().starts_with("RUST_LOG=\"warn,openraft=loud\": "), "{failure}");
     }
 }

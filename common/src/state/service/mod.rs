@@ -282,7 +282,7 @@ mod tests {
             is_draining: false,
         };
         assert_eq!(with(SERVICES_PER_MEMBER_MAX, 80).check(), Ok(()));
-        assert!(matches!(with(SERVICES_PER_MEMBER_MAX + 1, 80).check(), Err(ServiceError::Limit(_))));
-        assert!(matches!(with(1, 0).check(), Err(ServiceError::Invalid(_))));
+        std::assert_matches!(with(SERVICES_PER_MEMBER_MAX + 1, 80).check(), Err(ServiceError::Limit(_)));
+        std::assert_matches!(with(1, 0).check(), Err(ServiceError::Invalid(_)));
     }
 }

@@ -254,9 +254,9 @@ mod tests {
         assert_eq!(activity.stage(), Stage::Serving(0));
         stream.flush().await.unwrap();
         activity.handle_read(b"{}");
-        assert!(matches!(activity.stage(), Stage::Idle(_)));
+        std::assert_matches!(activity.stage(), Stage::Idle(_));
         activity.handle_read(b"GET");
-        assert!(matches!(activity.stage(), Stage::Receiving(_)));
+        std::assert_matches!(activity.stage(), Stage::Receiving(_));
     }
 
     #[test]

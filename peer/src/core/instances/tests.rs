@@ -121,7 +121,7 @@ fn record_is_basic_from_a_rejection_until_the_upgrade() {
     own.handle_answer(NOW, 1, Err(RejectReason::BadRequest.into()));
     assert_eq!(next_within(&mut own, Duration::ZERO, Form::Tentative), (2, whole(&pair(80))));
     commit(&mut own, 2, pair(80), Vec::new());
-    assert!(matches!(own.sender.outcomes().of(1, Some("x_y")), Some(Err(ServiceError::NeedsUpgrade(_)))));
+    std::assert_matches!(own.sender.outcomes().of(1, Some("x_y")), Some(Err(ServiceError::NeedsUpgrade(_))));
     assert_eq!((decision(&own), own.sender.deadline()), ((1, vec!["x_y"]), Instant::NEVER));
 
     assert!(own.sender.needs_poll(NOW));

@@ -396,7 +396,7 @@ mod tests {
             let input = if let Poll::Ready(input) = at_once { input } else { table.next().await };
             assert_eq!(input, Some(Input::Resign(id)));
         }
-        assert!(matches!(table.take_queued()[..], [Input::Campaign(..), Input::Resign(_)]));
+        std::assert_matches!(table.take_queued()[..], [Input::Campaign(..), Input::Resign(_)]);
     }
 
     #[tokio::test]

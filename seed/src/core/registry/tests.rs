@@ -126,9 +126,7 @@ fn replaced_run_id_cannot_rejoin() {
     );
     assert_eq!(registry.epoch(), Epoch(5), "a rejection keeps the epoch");
     let replaced = registry.apply(8, &join(1, 11, 5, &[0, 1]));
-    assert!(
-        matches!(&replaced.changes[..], [Change { event: Event::Replaced { old, .. }, .. }] if *old == id(1, 5))
-    );
+    std::assert_matches!(&replaced.changes[..], [Change { event: Event::Replaced { old, .. }, .. }] if *old == id(1, 5));
     assert_eq!(
         registry.apply(9, &join(1, 10, 8, &[0, 1])).applied,
         Applied::Rejected(RejectReason::Ended.into())
@@ -176,14 +174,14 @@ fn recorded_seed_directory_id_cannot_change() {
     let mut registry = bootstrapped(3);
     let directory_id = |directory_id| Entry::new(Body::SeedDirectory { seed: SeedId(1), directory_id });
     assert_eq!(registry.apply(5, &directory_id(1)).applied, Applied::DirectoryRecorded);
-    assert!(matches!(registry.apply(6, &directory_id(99)).applied, Applied::Rejected(_)));
+    std::assert_matches!(registry.apply(6, &directory_id(99)).applied, Applied::Rejected(_));
     // ID 0 is rejected even as the first, because it stands for none.
     let added = Body::SeedAdd { address: "s9:1".to_owned(), key: None, replaces: None };
     let Applied::SeedAdded(seed) = registry.apply(7, &Entry::new(added)).applied else { panic!("not added") };
     let mut record = |index, directory_id| {
         registry.apply(index, &Entry::new(Body::SeedDirectory { seed, directory_id })).applied
     };
-    assert!(matches!(record(8, 0), Applied::Rejected(_)));
+    std::assert_matches!(record(8, 0), Applied::Rejected(_));
     assert_eq!(record(9, 9), Applied::DirectoryRecorded);
 }
 
@@ -380,10 +378,8 @@ fn secure_cluster_rejects_forged_member_requests() {
     let tags =
         TagUpdate { member: id(1, 5), after: Epoch(5), tags: Tags::from([("a".to_owned(), "b".to_owned())]) };
     for case in [OwnAction::Update(tags), OwnAction::Leave(id(1, 5))] {
-        assert!(
-            matches!(request(&keys[0], &case), Applied::Rejected(rejection) if rejection.reason == RejectReason::NotAllowed)
-        );
-        assert!(matches!(request(&member, &case), Applied::Updated | Applied::Left));
+        std::assert_matches!(request(&keys[0], &case), Applied::Rejected(rejection) if rejection.reason == RejectReason::NotAllowed);
+        std::assert_matches!(request(&member, &case), Applied::Updated | Applied::Left);
     }
 }
 

@@ -136,7 +136,7 @@ fn too_many_open_operations_are_undecided() {
         op: confirm_dead(A, 1_000 + number as u64),
         is_answered: false,
     });
-    assert!(matches!(check(&open.collect::<Vec<_>>()), Err(Problem::Undecided { .. })));
+    std::assert_matches!(check(&open.collect::<Vec<_>>()), Err(Problem::Undecided { .. }));
 }
 
 /// Returns the view at `epoch` with the given members, each as port, run ID and incarnation.

@@ -559,7 +559,7 @@ mod tests {
         }
         send(&long, 2 * WRITE_BYTES);
         send(&short, 1);
-        assert!(matches!(next_event(&mut events).await, Some(("short", ConnectionEvent::Drained))));
+        std::assert_matches!(next_event(&mut events).await, Some(("short", ConnectionEvent::Drained)));
     }
 
     #[tokio::test]
@@ -619,8 +619,8 @@ mod tests {
             remote.write_all(part).await.unwrap();
             sleep(Duration::from_secs(1)).await;
         }
-        assert!(matches!(events.recv().await, Some(((), ConnectionEvent::Progress(it))) if it.is_inbound));
-        assert!(matches!(next_event(&mut events).await, Some(((), ConnectionEvent::Message { .. }))));
+        std::assert_matches!(events.recv().await, Some(((), ConnectionEvent::Progress(it))) if it.is_inbound);
+        std::assert_matches!(next_event(&mut events).await, Some(((), ConnectionEvent::Message { .. })));
     }
 
     #[cfg(feature = "tls")]
@@ -668,7 +668,7 @@ mod tests {
             remote.read_exact(&mut vec![0; 16 << 10]).await.unwrap();
             sleep(Duration::from_millis(50)).await;
         }
-        assert!(matches!(events.recv().await, Some(((), ConnectionEvent::Progress(it))) if !it.is_inbound));
+        std::assert_matches!(events.recv().await, Some(((), ConnectionEvent::Progress(it))) if !it.is_inbound);
     }
 
     #[cfg(target_os = "linux")]
@@ -700,11 +700,11 @@ mod tests {
         let (inbox, mut events) = mpsc::channel(4);
         let outbox = spawn((), &Authenticator::default(), own, inbox);
         remote.write_all(&ping(1)).await.unwrap();
-        assert!(matches!(next_event(&mut events).await, Some(((), ConnectionEvent::Message { .. }))));
+        std::assert_matches!(next_event(&mut events).await, Some(((), ConnectionEvent::Message { .. })));
         // This exceeds both socket buffers, and the remote end does not read.
         assert_eq!(outbox.send(Bytes::from(vec![0; OUTBOX_BYTES_MAX - 1]), false), Ok(()));
         let early = WRITE_TIME_MAX - Duration::from_millis(10);
         assert!(timeout(early, next_event(&mut events)).await.is_err(), "closed before the timeout");
-        assert!(matches!(next_event(&mut events).await, Some(((), ConnectionEvent::Ended(None)))));
+        std::assert_matches!(next_event(&mut events).await, Some(((), ConnectionEvent::Ended(None))));
     }
 }

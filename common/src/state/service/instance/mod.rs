@@ -484,10 +484,10 @@ mod tests {
             assert_eq!((instance.check_for_catalog(), instance.version()), (Ok(()), Version::SIXTH));
             assert!(instance.check().is_err());
         }
-        assert!(matches!(
+        std::assert_matches!(
             sized(CONSUL_INSTANCE_BYTES_MAX + 1).check_for_catalog(),
             Err(ServiceError::Limit(_))
-        ));
+        );
     }
 
     #[test]
@@ -496,12 +496,12 @@ mod tests {
             (0..count).map(|n| web().with_id(format!("{n:03}")).with_tag("a".repeat(tag_bytes))).collect()
         };
         assert_eq!(check_instances(&many(INSTANCES_PER_MEMBER_MAX, 1)), Ok(()));
-        assert!(matches!(
+        std::assert_matches!(
             check_instances(&many(INSTANCES_PER_MEMBER_MAX + 1, 1)),
             Err(ServiceError::Limit(_))
-        ));
+        );
         assert_eq!(check_instances(&many(8, 8_000)), Ok(()));
-        assert!(matches!(check_instances(&many(9, 8_000)), Err(ServiceError::Limit(_))));
-        assert!(matches!(check_instances(&[web(), web()]), Err(ServiceError::Invalid(_))));
+        std::assert_matches!(check_instances(&many(9, 8_000)), Err(ServiceError::Limit(_)));
+        std::assert_matches!(check_instances(&[web(), web()]), Err(ServiceError::Invalid(_)));
     }
 }

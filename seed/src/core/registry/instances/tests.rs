@@ -55,9 +55,12 @@ fn api() -> Advertisement {
 #[test]
 fn instances_need_the_fifth_version_and_a_valid_newer_record() {
     let (mut registry, member) = with_member(Version::FOURTH);
-    assert!(matches!(register(&mut registry, member, &[web("a", 80)]), Applied::Rejected(_)));
+    std::assert_matches!(register(&mut registry, member, &[web("a", 80)]), Applied::Rejected(_));
     let (mut registry, member) = with_member(Version::FIFTH);
-    assert!(matches!(register(&mut registry, member, &[web("b", 80), web("a", 81)]), Applied::Rejected(_)));
+    std::assert_matches!(
+        register(&mut registry, member, &[web("b", 80), web("a", 81)]),
+        Applied::Rejected(_)
+    );
     assert_eq!(registry.whole_catalog(), None);
     register(&mut registry, member, &[web("a", 80)]);
     let epoch = registry.epoch();
@@ -203,7 +206,7 @@ fn advertised_and_registered_instances_share_one_limit() {
     assert_eq!(registry.records.instances().count(), INSTANCES_MAX - 1);
     let refusals = registry.records.instances().refusals(last, &many, None, Limits::STANDARD);
     assert_eq!(refusals.last().map(|(position, _)| *position), Some(127));
-    assert!(matches!(advertise(&mut registry, last, api()), Applied::Rejected(_)));
+    std::assert_matches!(advertise(&mut registry, last, api()), Applied::Rejected(_));
 }
 
 #[test]

@@ -114,9 +114,9 @@ fn changes_of_instances_do_not_apply_across_a_mark() {
     send(&mut cluster, member, 1, Record::Instances(Vec::new()));
     toggle(&mut cluster, member);
     send(&mut cluster, member, 2, Record::Instances(Vec::new()));
-    assert!(matches!(send(&mut cluster, member, 3, changes(2)), Applied::Rejected(_)));
+    std::assert_matches!(send(&mut cluster, member, 3, changes(2)), Applied::Rejected(_));
     toggle(&mut cluster, member);
-    assert!(matches!(send(&mut cluster, member, 3, changes(2)), Applied::Rejected(_)));
+    std::assert_matches!(send(&mut cluster, member, 3, changes(2)), Applied::Rejected(_));
     send(&mut cluster, member, 4, Record::Instances(Vec::new()));
     assert_eq!(send(&mut cluster, member, 5, changes(4)), Applied::Updated);
 }
@@ -167,7 +167,7 @@ fn change_needs_a_majority_of_new_signed_votes_with_matching_probes() {
 fn mark_needs_version_6() {
     let mut cluster = Cluster::at(Version::FIFTH);
     let member = add_member(&mut cluster, 1);
-    assert!(matches!(cluster.apply(next_entry(&cluster, member)), Applied::Rejected(_)));
+    std::assert_matches!(cluster.apply(next_entry(&cluster, member)), Applied::Rejected(_));
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn services_need_the_fourth_version_and_a_valid_update() {
     assert!(matches!(applied, Applied::Rejected(_)) && registry.whole_catalog().is_none());
     let (mut registry, member, _) = with_service(Version::FOURTH);
     let applied = advertise(&mut registry, member, 2, advertisement(SERVICES_PER_MEMBER_MAX + 1, true));
-    assert!(matches!(applied, Applied::Rejected(_)));
+    std::assert_matches!(applied, Applied::Rejected(_));
     assert_eq!(registry.epoch(), Epoch(4));
 }
 

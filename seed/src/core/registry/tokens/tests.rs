@@ -18,7 +18,7 @@ fn reusable_token_needs_fourth_version() {
     let token = cluster.token(1, Token::REUSABLE);
     assert!(cluster.join(1, &token).unwrap_err().ends_with("run `coterie upgrade`"));
     // Seeds of an older release vote for it, and every seed must then apply the rules of that release.
-    assert!(matches!(cluster.commit_join(1, &token), Applied::Joined(_)));
+    std::assert_matches!(cluster.commit_join(1, &token), Applied::Joined(_));
     assert!(cluster.registry.admissions.has_admitted(token.id(), address(1)));
     cluster.apply(Body::Upgrade(Version::FOURTH));
     cluster.join(2, &token).unwrap();
@@ -72,7 +72,7 @@ fn revoked_reusable_token_readmits_only_its_members() {
     cluster.leave(after);
     for port in [1, 3] {
         assert!(cluster.join(port, &token).unwrap_err().contains("revoked"));
-        assert!(matches!(cluster.commit_join(port, &token), Applied::Rejected(_)));
+        std::assert_matches!(cluster.commit_join(port, &token), Applied::Rejected(_));
     }
     cluster.join(2, &token).unwrap();
 }
@@ -93,7 +93,7 @@ fn revoking_a_member_spares_the_reusable_token_of_an_earlier_one() {
 fn keeping_the_token_needs_fourth_version_and_its_own_majority() {
     let mut cluster = Cluster::at(Version::THIRD);
     let member = cluster.join(1, &cluster.token(1, 1)).unwrap();
-    assert!(matches!(cluster.support(0, Revoked::MemberOnly(member)), Applied::Rejected(_)));
+    std::assert_matches!(cluster.support(0, Revoked::MemberOnly(member)), Applied::Rejected(_));
     cluster.apply(Body::Upgrade(Version::FOURTH));
     cluster.support(0, Revoked::MemberOnly(member));
     cluster.support(1, Revoked::Member(member));

@@ -195,7 +195,7 @@ fn join_that_b7a2f8a_rejected_stays_rejected() {
     let old = rows_of(&unpack("snapshot").seeds[0]);
     let before = &replay(&rows::translate(old.clone()).unwrap())[&3];
     let apply = |entry| before.clone().apply(4, &entries::entry(entry).unwrap()).applied;
-    assert!(matches!(apply(old_entry(&old, 4)), Applied::Joined(_)));
+    std::assert_matches!(apply(old_entry(&old, 4)), Applied::Joined(_));
     let mut entry = old_entry(&old, 4);
     let old::Body::Join { joiner, .. } = &mut entry.body else { panic!("not a join") };
     joiner.run_id ^= 1;

@@ -83,8 +83,8 @@ fn plain_removal_of_a_returned_key_ends_its_kept_tokens() {
 fn seventh_version_records_only_named_tokens() {
     let mut cluster = Cluster::at(Version::SEVENTH);
     assert_eq!(cluster.note_token(&cluster.reader(1)), Applied::Updated);
-    assert!(matches!(cluster.note_token(&cluster.token(2, 1)), Applied::Rejected(_)));
-    assert!(matches!(cluster.apply(Body::SeedRemoveKeepingTokens(SeedId(0))), Applied::Rejected(_)));
+    std::assert_matches!(cluster.note_token(&cluster.token(2, 1)), Applied::Rejected(_));
+    std::assert_matches!(cluster.apply(Body::SeedRemoveKeepingTokens(SeedId(0))), Applied::Rejected(_));
     assert_eq!((cluster.registry.tokens().len(), cluster.registry.seeds().len()), (1, 3));
 }
 

@@ -91,7 +91,7 @@ fn one_seed_cannot_record_a_token() {
     let (approved, id) = (request(member, 1, &cluster.token(3, 1)), cluster.registry.cluster().unwrap());
     let votes = (0..2).zip(&cluster.keys).map(|(seed, key)| (SeedId(seed), approved.vote(id, key))).collect();
     let applied = cluster.apply(Body::Renewal { renewal: Box::new(request(member, 1, &new)), votes });
-    assert!(matches!(applied, Applied::Rejected(it) if it.reason == RejectReason::BadVotes));
+    std::assert_matches!(applied, Applied::Rejected(it) if it.reason == RejectReason::BadVotes);
     assert_eq!(cluster.listed(&new), None);
 }
 
@@ -128,7 +128,7 @@ fn renewal_takes_one_use_until_the_next_renewal() {
     cluster.renew(member, &new).unwrap();
     assert!(cluster.renew(other, &new).unwrap_err().contains("use limit (1)"));
     assert!(cluster.join(3, &new).unwrap_err().contains("use limit (1)"));
-    assert!(matches!(cluster.commit_join(3, &new), Applied::Rejected(_)));
+    std::assert_matches!(cluster.commit_join(3, &new), Applied::Rejected(_));
 
     cluster.commit_renewal(request(member, u64::MAX, &old), &[]).unwrap();
     cluster.renew(other, &new).unwrap();
