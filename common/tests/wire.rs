@@ -212,7 +212,10 @@ fn gossip_with_wrong_hash_is_rejected() {
         decode(text.as_bytes()).map(|decoded| decoded.message)
     };
     let right = RumorId::of_content(b"hi").to_string();
-    std::assert_matches!(gossip(&right), Ok(Some(Message::Link(LinkMessage::Gossip(rumor)))) if rumor.has_valid_id());
+    std::assert_matches!(
+        gossip(&right),
+        Ok(Some(Message::Link(LinkMessage::Gossip(rumor)))) if rumor.has_valid_id()
+    );
     assert!(gossip(&"0".repeat(64)).is_err());
 }
 

@@ -201,7 +201,10 @@ mod tests {
         let mut known = KnownMembers::default();
         assert_eq!(known.next_update(None), None, "there is no view yet");
         known.reset(View::new(Epoch(4), []), Arc::default());
-        std::assert_matches!(known.next_update(None), Some((_, Update::View(view, _))) if view.epoch == Epoch(4));
+        std::assert_matches!(
+            known.next_update(None),
+            Some((_, Update::View(view, _))) if view.epoch == Epoch(4)
+        );
         (5..=7).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch), Arc::default()));
         let next = |cursor| match known.next_update(Some(Cursor { epoch: Epoch(cursor), ..known.cursor() })) {
             Some((_, Update::Step(step))) => Some(step.epoch.0),

@@ -340,7 +340,10 @@ mod tests {
         let at = |seconds| Timestamp::default().after(Duration::from_secs(seconds));
         let describe = |local_time| check_clock("s1:5001", at(10), at(local_time));
         assert!(describe(9).is_none() && describe(11).is_none());
-        std::assert_matches!(describe(3), Some(Err(reason)) if reason.starts_with("s1:5001: its clock is 7.0 s ahead of "));
+        std::assert_matches!(
+            describe(3),
+            Some(Err(reason)) if reason.starts_with("s1:5001: its clock is 7.0 s ahead of ")
+        );
         std::assert_matches!(describe(12), Some(Err(reason)) if reason.contains(" is 2.0 s behind "));
     }
 

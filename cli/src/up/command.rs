@@ -89,8 +89,14 @@ mod tests {
         }
         assert_eq!(parse("why"), [Action::Why(None)]);
         assert_eq!(parse(""), [Action::Empty]);
-        std::assert_matches!(&parse("kill")[..], [Action::Invalid(text)] if text.starts_with("kill needs a node"));
-        std::assert_matches!(&parse("dance")[..], [Action::Invalid(text)] if text.starts_with("unknown command \"dance\""));
+        std::assert_matches!(
+            &parse("kill")[..],
+            [Action::Invalid(text)] if text.starts_with("kill needs a node")
+        );
+        std::assert_matches!(
+            &parse("dance")[..],
+            [Action::Invalid(text)] if text.starts_with("unknown command \"dance\"")
+        );
         for line in LONG_HELP.lines().chain([HELP, ELECTION_HELP, ELECTION_LONG_HELP]) {
             assert!(line.len() <= 80, "too wide for an 80-column terminal: {line}");
         }

@@ -126,7 +126,10 @@ fn replaced_run_id_cannot_rejoin() {
     );
     assert_eq!(registry.epoch(), Epoch(5), "a rejection keeps the epoch");
     let replaced = registry.apply(8, &join(1, 11, 5, &[0, 1]));
-    std::assert_matches!(&replaced.changes[..], [Change { event: Event::Replaced { old, .. }, .. }] if *old == id(1, 5));
+    std::assert_matches!(
+        &replaced.changes[..],
+        [Change { event: Event::Replaced { old, .. }, .. }] if *old == id(1, 5)
+    );
     assert_eq!(
         registry.apply(9, &join(1, 10, 8, &[0, 1])).applied,
         Applied::Rejected(RejectReason::Ended.into())
@@ -378,7 +381,10 @@ fn secure_cluster_rejects_forged_member_requests() {
     let tags =
         TagUpdate { member: id(1, 5), after: Epoch(5), tags: Tags::from([("a".to_owned(), "b".to_owned())]) };
     for case in [OwnAction::Update(tags), OwnAction::Leave(id(1, 5))] {
-        std::assert_matches!(request(&keys[0], &case), Applied::Rejected(rejection) if rejection.reason == RejectReason::NotAllowed);
+        std::assert_matches!(
+            request(&keys[0], &case),
+            Applied::Rejected(rejection) if rejection.reason == RejectReason::NotAllowed
+        );
         std::assert_matches!(request(&member, &case), Applied::Updated | Applied::Left);
     }
 }

@@ -668,7 +668,10 @@ mod tests {
             remote.read_exact(&mut vec![0; 16 << 10]).await.unwrap();
             sleep(Duration::from_millis(50)).await;
         }
-        std::assert_matches!(events.recv().await, Some(((), ConnectionEvent::Progress(it))) if !it.is_inbound);
+        std::assert_matches!(
+            events.recv().await,
+            Some(((), ConnectionEvent::Progress(it))) if !it.is_inbound
+        );
     }
 
     #[cfg(target_os = "linux")]
