@@ -64,7 +64,7 @@ class SimulatorTest(unittest.TestCase):
     def test_who_leaves_is_gone_and_is_called_by_its_name(self):
         self.open("#run+7;nodes+3+9;5000+leave+peer+4")
         wait("the film", lambda: self.browser.text("#log"))
-        self.assertIn("Leave(p5)", self.at(9000))
+        self.assertIn("Leave(p5)", self.at(5000))
         states = self.browser.execute_async_script(
             "const done = arguments[0];"
             "import('./film.js').then(({ simulator }) => simulator('simulator.wasm')).then((film) => {"
