@@ -332,7 +332,7 @@ mod tests {
         let disk = written();
         disk.set_full(true);
         let full = disk.open().write(0, &[1]).unwrap_err();
-        assert_eq!(full.kind(), io::ErrorKind::StorageFull);
+        assert_eq!(io::Error::from(full).kind(), io::ErrorKind::StorageFull);
         disk.replace();
         assert!(disk.is_empty());
     }

@@ -367,7 +367,7 @@ impl coterie_peer::tokio_shell::tap::Tap for PeerTap {
         let start = known.start;
         let before = known.core.replace(core.clone());
         let was = before.as_ref().and_then(peer::Peer::member);
-        let from = before.as_ref().map(|core| core.view().epoch).unwrap_or_default();
+        let from = before.as_ref().map_or_default(|core| core.view().epoch);
         seen.is_truth_stale |= before.is_none_or(|before| before.run_id() != core.run_id());
         if core.view().epoch != from {
             seen.observe(&Observed::ViewChanged {
