@@ -34,7 +34,7 @@ FETCH_VERSION = 7
 WARNINGS_VERSION = 7
 """The first version at which a member can report its health warnings."""
 
-RELEASE = "python-0.5.0"
+RELEASE = "python-0.6.0"
 
 MESSAGE_BYTES_MAX = 64 << 20
 """The size of all parts of one message. It is twice what a seed queues for a connection."""

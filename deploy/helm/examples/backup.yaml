@@ -43,7 +43,7 @@ items:
               containers:
                 - &container
                   name: backup
-                  image: registry.example.com/coterie:0.5.0
+                  image: registry.example.com/coterie:0.6.0
                   args:
                     - backup
                     - save

@@ -34,7 +34,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: restore
-          image: registry.example.com/coterie:0.5.0
+          image: registry.example.com/coterie:0.6.0
           args:
             - backup
             - restore

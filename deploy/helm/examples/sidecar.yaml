@@ -37,7 +37,7 @@ spec:
         - name: peer
           # This makes the container a sidecar: it starts before the application and stops after it.
           restartPolicy: Always
-          image: registry.example.com/coterie:0.5.0
+          image: registry.example.com/coterie:0.6.0
           args: [peer, $(POD_IP), "6001"]
           env:
             - name: POD_IP

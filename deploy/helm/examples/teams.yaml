@@ -35,7 +35,7 @@ spec:
       initContainers:
         - name: peer
           restartPolicy: Always
-          image: registry.example.com/coterie:0.5.0
+          image: registry.example.com/coterie:0.6.0
           args: [peer, $(POD_IP), "6001"]
           env:
             - name: POD_IP
@@ -119,7 +119,7 @@ spec:
       initContainers:
         - name: peer
           restartPolicy: Always
-          image: registry.example.com/coterie:0.5.0
+          image: registry.example.com/coterie:0.6.0
           args: [peer, $(POD_IP), "6001"]
           env:
             - name: POD_IP
