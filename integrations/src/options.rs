@@ -155,7 +155,7 @@ impl IntegrationArgs {
     }
 
     /// Binds the HTTP and DNS ports and reads the token, the certificate, the templates and the checkpoint.
-    pub fn prepare(&self, auth: &Authenticator) -> Result<Integrations, Failure> {
+    pub fn prepare(&self, auth: &Authenticator, _is_insecure: bool) -> Result<Integrations, Failure> {
         let templates = self.template.iter().flat_map(|list| split_templates(list)).map(|names| {
             ManagedFile::from_template(names)
                 .map_err(|reason| Failure::usage(format!("--template {names}: {reason}")))

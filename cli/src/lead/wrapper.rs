@@ -74,7 +74,7 @@ async fn run(args: LeadArgs, launcher: Launcher) -> Result<u8, Failure> {
     inform(&format!("waiting to lead {}", args.election));
     let auth = Authenticator::for_seeds(&list.seeds)?;
     let startup = args.member.begin_startup();
-    let monitor = IntegrationArgs::with_monitor(args.http_monitor).prepare(&auth)?;
+    let monitor = IntegrationArgs::with_monitor(args.http_monitor).prepare(&auth, args.node.insecure)?;
     let checks = args.health.is_enabled().then(spawn_checks_thread).transpose()?;
     let preparing = args.member.prepare(&args.node, &place, list, auth.clone(), &startup);
     let preparing = monitor.serve_while_starting(startup.cause(), preparing);

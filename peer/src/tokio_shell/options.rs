@@ -229,7 +229,7 @@ impl PeerArgs {
         let view_file = state_dir.as_ref().map(|it| it.view_file(&list.seeds));
         let default_file = state_dir.as_ref().map(StateDir::registrations_file);
         let registrations_file = self.registrations.open(default_file.as_deref(), wrapper.is_some())?;
-        let integrations = self.integrations.with_socket(self.socket).prepare(&auth)?;
+        let integrations = self.integrations.with_socket(self.socket).prepare(&auth, self.node.insecure)?;
         let startup = self.member.begin_startup();
         let preparing = self.member.prepare(&self.node, &place, list, auth.clone(), &startup);
         let mut stopped = std::pin::pin!(stop_signal());

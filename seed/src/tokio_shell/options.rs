@@ -232,7 +232,7 @@ impl SeedArgs {
         self.integrations.check_for_seed()?;
         let (place, list) = self.node.place(Role::Seed)?;
         let auth = Authenticator::for_seeds(&list.seeds)?;
-        let integrations = self.integrations.prepare(&auth)?;
+        let integrations = self.integrations.prepare(&auth, self.node.insecure)?;
         let startup = Startup::begin(None);
         let preparing = async {
             let (listeners, mut options) = self.prepare(&place, list, &auth, &startup).await?;

@@ -53,6 +53,13 @@ pub struct NodeArgs {
     #[arg(help_heading = "Network")]
     pub listen: Option<SocketAddr>,
 
+    /// Let a node without keys serve other hosts, which can then read and change the cluster
+    ///
+    /// A seed needs this option for an address beyond the loopback. Use it only on a network where you trust every host.
+    /// It has no effect if the seed list has keys, which `coterie keygen` creates.
+    #[arg(long, env = "COTERIE_INSECURE", help_heading = "Security")]
+    pub insecure: bool,
+
     /// Write the event log to this file as well as stdout, or `none`; repeatable [example: {role}_{ip}_{port}.log]
     #[arg(
         long,
