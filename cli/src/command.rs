@@ -381,7 +381,7 @@ pub enum Command {
     /// command exits with status 1, but the change may still take effect.
     #[command(after_help = "Example:\n  coterie upgrade --dry-run")]
     Upgrade(UpgradeArgs),
-    /// Generate seed keys for a secure cluster
+    /// Generate seed keys and a join token for a secure cluster
     ///
     /// Generates a key for each seed in the seed list that has none. Each private key is written beside the list, to a
     /// file such as seed_10.0.0.1_5011.key, and each public key is added to the list in the key column. The list must
@@ -389,6 +389,9 @@ pub enum Command {
     ///
     /// A seed list with keys makes the cluster secure: connections use TLS, votes are signed, and peers need a join
     /// token by default. Copy the list to every node, and each key file to its own seed only.
+    ///
+    /// If the list had no keys, the command also writes join.token beside it, unless that file exists. The token admits
+    /// any number of members for 365 days. Copy it beside each member's list, where the member finds it.
     #[command(after_help = "Example:\n  coterie keygen --config config.csv")]
     Keygen {
         /// Seed list file [default: config.csv, config.txt or config.json in the current directory]

@@ -3,14 +3,13 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
+pub(crate) use coterie_common::net::token_file::JOIN_TOKEN;
+
 /// The name of the seed list in such a directory.
 pub(crate) const SEED_LIST: &str = "seeds.csv";
 
 /// The name of a person's token.
 pub(crate) const OPERATOR_TOKEN: &str = "operator.token";
-
-/// The name of the token with which a host's peer joins.
-pub(crate) const JOIN_TOKEN: &str = "join.token";
 
 /// The directory of the packaged units.
 const HOST_DIRECTORY: &str = "/etc/coterie";
@@ -29,9 +28,9 @@ pub(crate) fn seed_lists() -> impl Iterator<Item = PathBuf> {
     all().map(|directory| directory.join(SEED_LIST)).filter(|file| file.exists())
 }
 
-/// Returns the file `name` beside `list`, if that list is in such a directory and this user can read the file. A token therefore never
-/// reaches the seeds of another list.
+/// Returns the file `name` beside `list`, if this user can read it. An operator's token counts only in such a directory.
 pub(crate) fn token_beside(list: &Path, name: &str) -> Option<PathBuf> {
     let file = list.with_file_name(name);
-    (seed_lists().any(|usual| usual == list) && std::fs::File::open(&file).is_ok()).then_some(file)
+    let applies = name == JOIN_TOKEN || seed_lists().any(|usual| usual == list);
+    (applies && file.is_file() && std::fs::File::open(&file).is_ok()).then_some(file)
 }

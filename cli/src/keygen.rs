@@ -12,9 +12,10 @@ use coterie_common::net::seed_source::read_bounded;
 use coterie_common::net::{Failure, diagnostics};
 
 use crate::seed_client::print;
+use crate::token::first::create_first;
 
 /// Generates a key for each listed seed that has none. Writes the private key beside the list, and the public key into
-/// the list. Everything else in the list stays.
+/// the list. Everything else in the list stays. A list that had no keys also gets a join token beside it.
 ///
 /// If `rotated` names a seed, rotates that seed's key. If `to` is given, writes the keys and a copy of the list to that
 /// directory and leaves the original unchanged.
@@ -56,6 +57,11 @@ pub fn keygen(list: Option<&Path>, rotated: Option<&str>, to: Option<&Path>) -> 
         };
         print(&format!("{}: {advice}", key_path.display()))?;
         keys.insert(seed.to_string(), key);
+    }
+    // The token is written before the list, so that a second run completes an interrupted one.
+    if let Some(first) = list.seeds.first().filter(|_| !list.is_secure()) {
+        let signer = file.with_file_name(key_file_of(SEED_KEY_FILE, &first.host, first.port));
+        print(&create_first(&signer, &keys.values().copied().collect::<Vec<_>>())?)?;
     }
     if !keys.is_empty() {
         let (new, _) = set_keys(&file, &old, &keys).map_err(Failure::usage)?;

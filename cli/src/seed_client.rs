@@ -59,7 +59,7 @@ pub struct AnySeed {
     seeds: Vec<String>,
     /// File with a token. In a secure cluster each kind allows reads, and an operator's token also backups or drains
     ///
-    /// The default is operator.token or join.token beside the seed list, if that is in ~/.config/coterie or /etc/coterie.
+    /// The default is join.token beside the seed list. In ~/.config/coterie and /etc/coterie, operator.token comes first.
     #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE", help_heading = "Security")]
     token_file: Option<PathBuf>,
     #[arg(skip)]

@@ -24,6 +24,8 @@ pub(crate) struct NodeConfig {
     pub(crate) seeds: Vec<String>,
     pub(crate) seed_list: Option<PathBuf>,
     pub(crate) log_files: Vec<String>,
+    /// Whether a seed without keys may use an address beyond the loopback.
+    pub(crate) is_insecure: bool,
 }
 
 /// The validated options, with the address resolved and the listener bound.
@@ -42,7 +44,14 @@ pub(crate) struct ResolvedNode {
 
 impl NodeConfig {
     pub(crate) fn new(address: String) -> Self {
-        NodeConfig { address, listen: None, seeds: Vec::new(), seed_list: None, log_files: Vec::new() }
+        NodeConfig {
+            address,
+            listen: None,
+            seeds: Vec::new(),
+            seed_list: None,
+            log_files: Vec::new(),
+            is_insecure: false,
+        }
     }
 
     /// Loads the seed list, resolves the address and binds the listener. Waits for the address until the limit of
@@ -59,7 +68,10 @@ impl NodeConfig {
         if role == Role::Seed && !seeds.iter().any(|seed| (&seed.host, seed.port) == (&host, port)) {
             return Err(Error::System(format!("{} is not in the seed list", self.address)));
         }
-        let requested = OwnAddress { role, host, port, listen: self.listen, listen_option: "`listen`" };
+        let is_confined = role == Role::Seed && !auth.is_secure() && !self.is_insecure;
+        let loopback_only = is_confined.then_some("call `insecure(true)` or set COTERIE_INSECURE=true");
+        let requested =
+            OwnAddress { role, host, port, listen: self.listen, listen_option: "`listen`", loopback_only };
         let listening =
             startup.limited(requested.listen(&seeds, startup)).await.map_err(|late| match role {
                 Role::Peer => Error::NotAdmitted(format!("failed to join {late}")),
@@ -73,7 +85,11 @@ impl NodeConfig {
             tokio::spawn(warn_of_loopback(requested.host.clone(), listening.address, seeds.clone()));
         }
         let event_log = EventLogOptions {
-            events: if self.log_files.is_empty() { Events::None } else { Events::All },
+            events: if self.log_files.is_empty() {
+                Events::None
+            } else {
+                Events::by_default(auth.is_secure())
+            },
             files: self.log_files,
             format: Format::Text,
             stdout: false,

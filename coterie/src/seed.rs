@@ -12,6 +12,7 @@ use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
 use coterie_common::net::own_address::Listening;
 use coterie_common::net::startup::Startup;
+use coterie_common::net::switch;
 use coterie_common::{Address, Epoch, Role};
 use coterie_seed::raft;
 use coterie_seed::tokio_shell::{Handle, Options, start_listening};
@@ -32,6 +33,7 @@ pub fn seed(address: impl Into<String>) -> StartSeed {
         node: NodeConfig::new(address.into()),
         data: None,
         key_file: None,
+        insecure: None,
         lease: Duration::ZERO,
         first_epoch: None,
         network: NetworkKind::Default,
@@ -48,7 +50,8 @@ pub fn seed(address: impl Into<String>) -> StartSeed {
 /// # Errors
 ///
 /// - [`Error::Usage`] if the address, the seed list, the lease duration, the first epoch or the key file is invalid, or
-///   if the seed list has keys and the `tls` feature is off.
+///   if the seed list has keys and the `tls` feature is off. Also if the list has no keys, the seed would bind or
+///   advertise an address beyond the loopback, and [`insecure`](Self::insecure) does not allow that.
 /// - [`Error::System`] if the port cannot be bound, the data directory cannot be used, the address is not in the seed
 ///   list, the timeout expires, or the seed's thread or log file cannot be created.
 /// - [`Error::Ended`] if the seed's thread stops unexpectedly.
@@ -63,6 +66,7 @@ pub struct StartSeed {
     node: NodeConfig,
     data: Option<PathBuf>,
     key_file: Option<PathBuf>,
+    insecure: Option<bool>,
     lease: Duration,
     first_epoch: Option<Epoch>,
     network: NetworkKind,
@@ -103,6 +107,15 @@ impl StartSeed {
     /// public key for this seed.
     pub fn key_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.key_file = Some(file.into());
+        self
+    }
+
+    /// Lets a seed without keys bind and advertise addresses beyond the loopback.
+    ///
+    /// Every host that can reach the seed can then join, read and lead. If this method is not called, the environment
+    /// variable `COTERIE_INSECURE` decides, and the default is `false`. It has no effect if the seed list has keys.
+    pub fn insecure(mut self, is_allowed: bool) -> Self {
+        self.insecure = Some(is_allowed);
         self
     }
 
@@ -153,8 +166,10 @@ impl StartSeed {
         self
     }
 
-    async fn run(self, mut started: Started<LocalSeed>) {
+    async fn run(mut self, mut started: Started<LocalSeed>) {
         let startup = async {
+            self.node.is_insecure =
+                self.insecure.map_or_else(|| switch::read("COTERIE_INSECURE"), Ok).map_err(Error::Usage)?;
             if !self.lease.is_zero() && !LEASE_RANGE.contains(&self.lease) {
                 let min = LEASE_RANGE.start();
                 let max = LEASE_RANGE.end();

@@ -88,7 +88,7 @@ impl SimulatedCluster {
             let all = cluster.seeds.clone();
             let data = cluster.logs.path().join(index.to_string());
             cluster.add(&format!("seed{}", index + 1), move |_| {
-                let start_seed = seed(own.clone()).seeds(all.clone()).data_dir(&data);
+                let start_seed = seed(own.clone()).seeds(all.clone()).data_dir(&data).insecure(true);
                 async move {
                     let _seed = start_seed.await?;
                     pending().await

@@ -40,6 +40,22 @@ async fn timeout_covers_the_wait_for_the_address() {
 }
 
 #[tokio::test]
+async fn keyless_seed_leaves_the_loopback_only_if_allowed() {
+    let (_socket, held) = held_port();
+    let directory = tempfile::tempdir().unwrap();
+    let seed =
+        |address: &str| coterie::seed(address).seeds([address]).data_dir(directory.path().join("data"));
+    let everywhere = || seed(&held).listen(([0, 0, 0, 0], 0).into());
+    for refused in [everywhere(), everywhere().insecure(false), seed("203.0.113.1:5011")] {
+        let error = with_deadline("the refusal", refused.into_future()).await.unwrap_err();
+        let names_both_ways = |text: &str| text.contains("coterie keygen") && text.contains("insecure(true)");
+        assert!(matches!(&error, Error::Usage(text) if names_both_ways(text)), "{error}");
+    }
+    assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+    with_deadline("the start", everywhere().insecure(true).into_future()).await.unwrap().stop().await;
+}
+
+#[tokio::test]
 async fn seed_binds_the_listen_address() {
     let (_socket, held) = held_port();
     let data = tempfile::tempdir().unwrap();

@@ -9,9 +9,9 @@ use coterie_common::{OperatorRights, Restriction, Rights, SecretKey, Token};
 
 use super::plan::{PlannedSeed, SEED_MONITOR_PORT};
 use crate::config_directory::{JOIN_TOKEN, OPERATOR_TOKEN, SEED_LIST};
+pub(super) use crate::token::first::JOIN_TOKEN_DAYS;
 use crate::token::sign;
 
-pub(super) const JOIN_TOKEN_DAYS: u64 = 365;
 pub(super) const OPERATOR_TOKEN_DAYS: u64 = 90;
 
 /// A directory, with the name and the text of each file.

@@ -76,15 +76,13 @@ pub struct LeadArgs {
 }
 
 impl LeadArgs {
-    /// Falls back to the seed list of a configuration directory, and to the join token beside it.
+    /// Falls back to the seed list of a configuration directory.
     pub(crate) fn with_default_files(mut self) -> Self {
         if SeedSource::find(self.node.config.as_deref(), &self.node.seeds).is_err() {
             // An operator's own directory has no join token.
             let lacks_token = |list: &PathBuf| token_beside(list, JOIN_TOKEN).is_none();
             self.node.config = seed_lists().min_by_key(lacks_token);
         }
-        let beside_list = || token_beside(self.node.config.as_ref()?, JOIN_TOKEN);
-        self.member.token_file = self.member.token_file.take().or_else(beside_list);
         self
     }
 }

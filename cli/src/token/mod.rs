@@ -1,5 +1,6 @@
 //! `coterie token`: creates a token for a secure cluster, or explains one.
 
+pub(crate) mod first;
 mod inspect;
 mod record;
 mod restriction;

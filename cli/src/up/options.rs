@@ -15,6 +15,9 @@ use coterie_peer::tokio_shell::ShardGroupArg;
 const SEEDS: u16 = 3;
 const PEERS: u16 = 6;
 
+/// The defaults of a peer without keys. The table and the prompt's `send` need them in a secure cluster too.
+const DEMO_OPTIONS: [&str; 3] = ["--messages=10", "--log-events=all", "--broadcast-stdin"];
+
 /// Command-line options of `coterie up`.
 #[derive(Args, Clone, Debug)]
 pub struct UpArgs {
@@ -114,7 +117,8 @@ impl UpArgs {
     pub(super) fn for_peers(&self) -> Vec<String> {
         let campaign = self.election.iter().flat_map(|name| ["--campaign".to_owned(), name.clone()]);
         let group = self.shard_group.iter().flat_map(|group| ["--shard-group".to_owned(), group.to_string()]);
-        self.times.for_peers().into_iter().chain(campaign).chain(group).collect()
+        let demo = DEMO_OPTIONS.map(str::to_owned);
+        self.times.for_peers().into_iter().chain(demo).chain(campaign).chain(group).collect()
     }
 }
 

@@ -5,6 +5,7 @@ mod causes;
 mod diagnostics;
 mod init;
 mod inspection;
+mod keyless;
 mod member_text;
 mod message_order;
 mod nodes;

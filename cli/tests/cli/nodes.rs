@@ -118,7 +118,7 @@ fn bind_failure_exits_with_1() {
     for (address, problem) in
         [(format!("{ip}:{port}"), "Address already in use"), (format!("192.0.2.1:{port}"), "Cannot assign")]
     {
-        let output = run(&["seed", &address, "--config", list.to_str().unwrap()]);
+        let output = run(&["seed", &address, "--insecure", "--config", list.to_str().unwrap()]);
         assert_eq!(output.status.code(), Some(1));
         assert!(
             stderr(&output).starts_with(&format!("seed: cannot listen on {address}: {problem}")),

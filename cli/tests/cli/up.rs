@@ -56,6 +56,22 @@ fn form(run_dir: &Path) -> (Child, impl Iterator<Item = String>) {
     (up, lines)
 }
 
+#[test]
+fn secure_demo_shows_broadcasts() {
+    let directory = tempfile::tempdir().unwrap();
+    let run_dir = directory.path().join("run");
+    let (up, mut lines) = start(&run_dir, &["--secure"]);
+    assert!(lines.any(|line| line.starts_with("formed in ")));
+    assert!(send_control(&run_dir, "send typed").starts_with("done\n"));
+    let records = records(&run_dir);
+    let first_peer = records.as_array().unwrap().iter().find(|node| node["role"] == "peer").unwrap();
+    wait_until("the typed line and a demo message", || {
+        let log = std::fs::read_to_string(first_peer["log"].as_str().unwrap()).unwrap();
+        log.contains(" content=typed ") && log.matches(" GOSSIP_SENT ").count() > 1
+    });
+    stop_up(up);
+}
+
 /// Returns the node records in `cluster.json`.
 pub(crate) fn records(run_dir: impl AsRef<Path>) -> Value {
     let text = std::fs::read_to_string(run_dir.as_ref().join("cluster.json")).unwrap();

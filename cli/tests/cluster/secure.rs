@@ -277,9 +277,13 @@ fn secure_join_requires_valid_token() {
         let output = run(&["token", "--key-file", key.to_str().unwrap(), "--for", validity]);
         String::from_utf8(output.stdout).unwrap()
     };
+    // A peer would find the token beside the cluster's own list.
+    let elsewhere = tempfile::tempdir().unwrap();
+    let list = elsewhere.path().join("config.csv");
+    std::fs::copy(directory.join("config.csv"), &list).unwrap();
     let join = |token: Option<String>| {
         let mut command = command();
-        command.args(["peer", &address, "--log-file", "none", "--config"]).arg(directory.join("config.csv"));
+        command.args(["peer", &address, "--log-file", "none", "--config"]).arg(&list);
         if let Some(token) = token {
             let file = directory.join("other.token");
             std::fs::write(&file, token).unwrap();

@@ -398,7 +398,7 @@ pub(super) fn start_peer(
     options: &[&str],
 ) -> (usize, Expected) {
     let tag = format!("--tag=name={name}");
-    let options = [&["--messages=0", "--accept-tag-changes", &tag], options].concat();
+    let options = [&["--messages=0", "--log-events=all", "--accept-tag-changes", &tag], options].concat();
     cluster.cluster.layout.peer_args = node_options(cluster, &options);
     let peer = cluster.cluster.add(Role::Peer).unwrap();
     cluster.start(peer);

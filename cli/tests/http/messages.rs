@@ -184,7 +184,7 @@ fn stream_starts_at_the_join_and_reports_a_new_cluster() {
 #[test]
 fn secure_peer_streams_within_the_rules_for_reads() {
     let options = [&["--http", "0", "--http-monitor", "0"], &LONG_TIMEOUTS[..]].concat();
-    let mut cluster = TestCluster::form_secure_with(1, 2, &options);
+    let mut cluster = TestCluster::form_secure_with_gossip(1, 2, &options);
     cluster.wait_for_all("LINK_UP", &[1, 2]);
     let peer = http_address(&cluster, 2);
     let mut clients: Vec<Client> = (0..192).map(|_| Client::open(peer, "")).collect();

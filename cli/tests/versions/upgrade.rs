@@ -180,10 +180,10 @@ fn upgrade_of_secure_cluster_needs_the_seeds_key() {
     cluster.seeds().into_iter().for_each(|seed| restart(&mut cluster, seed, &[]));
     let client = tempfile::tempdir().unwrap();
     let client = client.path();
-    for file in ["config.csv", "join.token"] {
-        std::fs::copy(cluster.path().join(file), client.join(file)).unwrap();
-    }
+    let copy = |file: &str| std::fs::copy(cluster.path().join(file), client.join(file)).unwrap();
+    copy("config.csv");
     expect(client, &["upgrade"], 1, &["needs a token (--token-file) or a seed's key"]);
+    copy("join.token");
     expect(client, &["upgrade", "--token-file", "join.token", "--dry-run"], 0, &["every seed supports"]);
     expect(
         client,

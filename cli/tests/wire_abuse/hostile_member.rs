@@ -172,7 +172,7 @@ pub(super) async fn answer(socket: TcpListener, auth: Authenticator, address: Ad
 
 #[test]
 fn hostile_member_cannot_remove_or_impersonate() {
-    let mut cluster = TestCluster::form_secure_with(3, 4, &LONG_TIMEOUTS);
+    let mut cluster = TestCluster::form_secure_with_gossip(3, 4, &LONG_TIMEOUTS);
     wait_for_links(&mut cluster);
     let peer = cluster.peers()[0];
     let receiver = cluster.peers()[1];

@@ -168,7 +168,7 @@ impl HostileSeed {
 
 #[test]
 fn hostile_seed_cannot_remove_members() {
-    let mut cluster = TestCluster::form_secure_with(3, 4, &LONG_TIMEOUTS);
+    let mut cluster = TestCluster::form_secure_with_gossip(3, 4, &LONG_TIMEOUTS);
     wait_for_links(&mut cluster);
     let admitted = cluster.seen.iter().filter(|(_, event)| event.event == "REGISTERED");
     let members: BTreeSet<MemberId> = admitted

@@ -22,7 +22,7 @@ pub use client::{
 pub use program::{arguments, options, process};
 pub use program::{
     cpu_watch, diagnostics, event_log, key_file, notify, own_address, resources, startup, storage_watch,
-    terminal, token_file, variables,
+    switch, terminal, token_file, variables,
 };
 #[cfg(feature = "tls")]
 #[doc(hidden)]

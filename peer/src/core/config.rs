@@ -36,6 +36,8 @@ pub struct Config {
     pub messages: u64,
     /// The time between two demo messages.
     pub message_interval: Duration,
+    /// Whether a console line that is not a command is broadcast.
+    pub broadcasts_console: bool,
     /// How long a link may be idle before it is pinged. Sessions have their own interval.
     pub ping_interval: Duration,
     /// The number of consecutive unanswered pings that starts a suspicion. Must be at least 1.
@@ -79,6 +81,7 @@ impl Default for Config {
             messages: 0,
             // Slow enough for a person to follow (a guess).
             message_interval: Duration::from_secs(5),
+            broadcasts_console: true,
             ping_interval: NetworkKind::Default.ping_interval(),
             ping_misses: NetworkKind::Default.ping_misses(),
             patience: Timeouts::default(),

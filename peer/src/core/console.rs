@@ -1,7 +1,7 @@
 //! Interprets console input.
 //!
-//! A line that starts with a slash is a command. Any other line is a broadcast, so messages need no quoting. `routes`
-//! performs the resulting action.
+//! A line that starts with a slash is a command. Any other line is a broadcast if the configuration allows that,
+//! so messages need no quoting. `routes` performs the resulting action.
 
 use bytes::Bytes;
 use coterie_common::format_tags;
@@ -10,6 +10,13 @@ use crate::core::Peer;
 
 const HELP: &str =
     "type a line to broadcast it, or use /members, /neighbours, /counters or /help; exit closes the console";
+
+const HELP_WITHOUT_BROADCASTS: &str =
+    "use /members, /neighbours, /counters or /help; exit closes the console";
+
+/// The reply omits the line, because stderr is often kept as a log.
+const NOT_BROADCAST: &str =
+    "ignored a line of stdin; to broadcast in a secure cluster, pass --broadcast-stdin or use `coterie send`";
 
 /// The action that a console line requests.
 #[derive(Debug)]
@@ -22,9 +29,11 @@ pub(crate) enum ConsoleAction {
 
 /// Returns the action for a console line. Strips only the line ending, so a message keeps its surrounding spaces.
 pub(crate) fn interpret(peer: &Peer, line: &str) -> ConsoleAction {
+    let may_broadcast = peer.cx.config.broadcasts_console;
+    let help = if may_broadcast { HELP } else { HELP_WITHOUT_BROADCASTS };
     match line.trim_end_matches(['\r', '\n']) {
         "" => ConsoleAction::Print(Vec::new()),
-        "/help" => ConsoleAction::Print(vec![HELP.to_owned()]),
+        "/help" => ConsoleAction::Print(vec![help.to_owned()]),
         "/members" => ConsoleAction::Print(members(peer)),
         "/neighbours" => ConsoleAction::Print(neighbours(peer)),
         "/counters" => ConsoleAction::Print(
@@ -32,9 +41,10 @@ pub(crate) fn interpret(peer: &Peer, line: &str) -> ConsoleAction {
         ),
         // A mistyped command must not be broadcast.
         unknown if unknown.starts_with('/') => {
-            ConsoleAction::Print(vec![format!("unknown command {unknown:?}; {HELP}")])
+            ConsoleAction::Print(vec![format!("unknown command {unknown:?}; {help}")])
         }
-        text => ConsoleAction::Broadcast(Bytes::copy_from_slice(text.as_bytes())),
+        text if may_broadcast => ConsoleAction::Broadcast(Bytes::copy_from_slice(text.as_bytes())),
+        _ => ConsoleAction::Print(vec![NOT_BROADCAST.to_owned()]),
     }
 }
 

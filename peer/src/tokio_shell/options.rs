@@ -17,10 +17,10 @@ use coterie_common::net::own_address::{Listening, OwnAddress, warn_of_loopback};
 use coterie_common::net::process::{self, exit, stop_signal};
 use coterie_common::net::startup::Startup;
 use coterie_common::net::task::until_stopped;
-use coterie_common::net::token_file::read_token;
+use coterie_common::net::token_file::{join_token_beside, read_token};
 use coterie_common::net::{Authenticator, Identity, check, tcp};
 use coterie_common::state::election::{InvalidName, check_name};
-use coterie_common::{Role, Tags, Token, Wire, tag_bytes};
+use coterie_common::{Role, Tags, Wire, tag_bytes};
 use coterie_integrations::IntegrationArgs;
 use coterie_supervision::child::{exit_with, reap_orphans, run_helper};
 use tokio::task::JoinHandle;
@@ -36,7 +36,7 @@ use super::tags::{TagList, parse_tag, parse_tag_list};
 use super::wrapped::{WrapArgs, Wrapper, take_command};
 use crate::core::{Config, OverlayKind};
 
-/// The default of `--messages` for a peer without a command.
+/// The default of `--messages` for a peer without keys and without a command.
 const DEMO_MESSAGES: u64 = 10;
 
 /// The options that `-h` shows. `--help` shows all.
@@ -53,7 +53,8 @@ pub struct PeerArgs {
     #[command(flatten)]
     integrations: IntegrationArgs,
 
-    /// Number of demo messages that the peer broadcasts after it joins; 0 disables them [default: 10; with a COMMAND: 0]
+    /// Number of demo messages that the peer broadcasts after it joins; 0 disables them [default: 10; in a secure
+    /// cluster or with a COMMAND: 0]
     #[arg(long, value_name = "N", env = "COTERIE_MESSAGES")]
     #[arg(help_heading = "Demo")]
     messages: Option<u64>,
@@ -62,6 +63,12 @@ pub struct PeerArgs {
     #[arg(long, value_name = "TIME", default_value = "5s", env = "COTERIE_MESSAGE_INTERVAL", value_parser = parse_duration)]
     #[arg(help_heading = "Demo")]
     message_interval: Duration,
+
+    /// Broadcast each line of stdin in a secure cluster too; a peer without keys always does
+    ///
+    /// It has no effect with a COMMAND, which gets the peer's stdin.
+    #[arg(long, env = "COTERIE_BROADCAST_STDIN", help_heading = "Demo")]
+    broadcast_stdin: bool,
 
     #[command(flatten)]
     member: MemberArgs,
@@ -134,12 +141,13 @@ pub struct MemberArgs {
     #[arg(help_heading = "Membership")]
     literal_tag: Vec<(String, String)>,
 
-    /// File with the join token for a secure cluster; create one with `coterie token`
+    /// File with the join token for a secure cluster [default: join.token beside the seed list]
     ///
-    /// The peer reads the file every 2 s and presents a new token to the seeds, so a renewal needs no restart.
+    /// `coterie keygen` writes the first token, and `coterie token` creates others. The peer reads the file every 2 s
+    /// and presents a new token to the seeds, so a renewal needs no restart.
     #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE")]
     #[arg(help_heading = "Security")]
-    pub token_file: Option<PathBuf>,
+    token_file: Option<PathBuf>,
 
     /// Exit 1 if the peer has not joined within this time of its start; by default it retries forever [example: 30s]
     #[arg(long, value_name = "TIME", env = "COTERIE_JOIN_TIMEOUT", value_parser = parse_duration)]
@@ -251,7 +259,9 @@ impl PeerArgs {
         options.dns = integrations.dns();
         options.consul = integrations.consul();
         options.console = wrapper.is_none();
-        options.core.messages = self.messages.unwrap_or(if wrapper.is_some() { 0 } else { DEMO_MESSAGES });
+        let is_demo = !auth.is_secure() && wrapper.is_none();
+        options.core.broadcasts_console = is_demo || self.broadcast_stdin;
+        options.core.messages = self.messages.unwrap_or(if is_demo { DEMO_MESSAGES } else { 0 });
         options.core.message_interval = self.message_interval;
         let saved = view_file.as_ref().and_then(ViewFile::load);
         let (handle, running) = prepared.start()?;
@@ -369,13 +379,16 @@ impl MemberArgs {
         startup: &Startup,
     ) -> Result<PreparedPeer, Failure> {
         let tags = self.tags()?;
-        let token = self.token(&list)?;
+        let token_file = self.token_file(node, &list)?;
+        let token = token_file.as_deref().map(read_token).transpose()?;
+        let journal = node.event_log(list.is_secure());
         let own = OwnAddress {
             role: Role::Peer,
             host: place.host.clone(),
             port: place.port,
             listen: node.listen,
             listen_option: "--listen",
+            loopback_only: None,
         };
         let listening = tokio::select! {
             biased;
@@ -393,7 +406,7 @@ impl MemberArgs {
             consul: None,
             auth,
             seeds: list.seeds,
-            journal: node.event_log(),
+            journal,
             console: false,
             core: Config {
                 overlay: self.overlay,
@@ -405,20 +418,22 @@ impl MemberArgs {
                 join_timeout: self.join_timeout,
                 pause_tolerance: self.pause_tolerance.unwrap_or_default(),
                 token,
-                token_file: self.token_file.clone(),
+                token_file,
                 ..Config::default()
             },
         };
         Ok(PreparedPeer { options, listener, own, clock: startup.clock() })
     }
 
-    /// Reads the join token. Rejects it in an insecure cluster, where it would be sent unencrypted.
-    fn token(&self, list: &SeedList) -> Result<Option<Token>, Failure> {
-        let Some(file) = self.token_file.as_deref() else { return Ok(None) };
+    /// Returns the file of the join token. Rejects the option in an insecure cluster, which would send the token
+    /// unencrypted.
+    fn token_file(&self, node: &NodeArgs, list: &SeedList) -> Result<Option<PathBuf>, Failure> {
         if list.is_secure() {
-            read_token(file).map(Some)
-        } else {
+            Ok(self.token_file.clone().or_else(|| join_token_beside(&node.config_file()?)))
+        } else if self.token_file.is_some() {
             Err(Failure::usage("--token-file requires a secure cluster, but the seed list has no keys"))
+        } else {
+            Ok(None)
         }
     }
 

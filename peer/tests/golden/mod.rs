@@ -134,6 +134,7 @@ impl Player {
                 .collect(),
             messages: words.number("messages").unwrap_or(0),
             message_interval: words.key("interval").map_or(Duration::from_secs(5), duration),
+            broadcasts_console: true,
             ping_interval: Duration::from_secs(1),
             ping_misses: 3,
             token: words.key("token-file").map(token),

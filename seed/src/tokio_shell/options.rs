@@ -232,10 +232,26 @@ impl SeedArgs {
         self.integrations.check_for_seed()?;
         let (place, list) = self.node.place(Role::Seed)?;
         let auth = Authenticator::for_seeds(&list.seeds)?;
+        let is_confined = !auth.is_secure() && !self.node.insecure;
+        let requested = OwnAddress {
+            role: Role::Seed,
+            host: place.host.clone(),
+            port: place.port,
+            listen: self.node.listen,
+            listen_option: "--listen",
+            loopback_only: is_confined.then_some("pass --insecure (COTERIE_INSECURE=true)"),
+        };
+        let mut stopped = std::pin::pin!(stop_signal());
+        tokio::select! {
+            // Polling the signal first installs its handlers before any work is done.
+            biased;
+            () = &mut stopped => return Ok(()),
+            checked = requested.check_confinement() => checked?,
+        }
         let integrations = self.integrations.prepare(&auth, self.node.insecure)?;
         let startup = Startup::begin(None);
         let preparing = async {
-            let (listeners, mut options) = self.prepare(&place, list, &auth, &startup).await?;
+            let (listeners, mut options) = self.prepare(&place, &requested, list, &auth, &startup).await?;
             options.http = integrations.http();
             options.http_monitor = integrations.http_monitor();
             options.dns = integrations.dns();
@@ -247,9 +263,7 @@ impl SeedArgs {
             let store = open_and_recover(&mut options).await?;
             Ok::<_, Failure>((store, listeners, options))
         };
-        let mut stopped = std::pin::pin!(stop_signal());
         let (store, listeners, options) = tokio::select! {
-            // Polling the signal first installs its handlers before any work is done.
             biased;
             () = &mut stopped => return Ok(()),
             prepared = integrations.serve_while_starting(startup.cause(), preparing) => prepared?,
@@ -283,6 +297,7 @@ impl SeedArgs {
     async fn prepare(
         &self,
         place: &HostPort,
+        requested: &OwnAddress,
         list: SeedList,
         auth: &Authenticator,
         startup: &Startup,
@@ -299,13 +314,6 @@ impl SeedArgs {
             )));
         }
         let key = own_key(&key_file_of(&self.key_file, &own.host, own.port), &own)?;
-        let requested = OwnAddress {
-            role: Role::Seed,
-            host: place.host.clone(),
-            port: place.port,
-            listen: self.node.listen,
-            listen_option: "--listen",
-        };
         let Listening { address, listener, others } = requested.listen(&list.seeds, startup).await?;
         warn_of_loopback(&own, address, &list);
         // Use the host as the list spells it, so that the directory stays the same when a name resolves to a new
@@ -330,7 +338,13 @@ impl SeedArgs {
             requires_tokens: self.admit == AdmitPolicy::Token,
             auth: auth.clone(),
             key,
-            ..Options::new(own, address, list.seeds, PathBuf::from(data), self.node.event_log())
+            ..Options::new(
+                own,
+                address,
+                list.seeds,
+                PathBuf::from(data),
+                self.node.event_log(auth.is_secure()),
+            )
         };
         if let Some(run) = self.clear_copy_mark {
             clear_copy_mark(&options, run)?;

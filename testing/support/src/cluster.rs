@@ -79,12 +79,21 @@ impl TestCluster {
 
     /// Starts a secure cluster and passes `options` to every node.
     pub fn form_secure_with(seeds: usize, peers: usize, options: &[&str]) -> Self {
+        Self::form_secure_with_peer_args(seeds, peers, options, &[])
+    }
+
+    /// Like [`Self::form_secure_with`], but the peers broadcast their stdin and log each broadcast.
+    pub fn form_secure_with_gossip(seeds: usize, peers: usize, options: &[&str]) -> Self {
+        Self::form_secure_with_peer_args(seeds, peers, options, &["--broadcast-stdin", "--log-events=all"])
+    }
+
+    fn form_secure_with_peer_args(seeds: usize, peers: usize, options: &[&str], peer_args: &[&str]) -> Self {
         let owned = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>();
         let files = tempfile::tempdir().expect("a temporary directory");
         let layout = Layout {
             ip: unique_ip(),
             seed_args: owned(options),
-            peer_args: owned(&[&["--messages", "0"], options].concat()),
+            peer_args: owned(&[&["--messages", "0"], options, peer_args].concat()),
             program: program(),
             secure: true,
             ..Layout::for_current_exe(seeds, peers).expect("the test program's path is known")

@@ -43,6 +43,13 @@ pub enum Events {
     None,
 }
 
+impl Events {
+    /// Returns the events that a node logs by default. A secure cluster keeps the text of broadcasts out of its logs.
+    pub fn by_default(is_secure: bool) -> Self {
+        if is_secure { Events::Membership } else { Events::All }
+    }
+}
+
 /// The configuration of the event log.
 #[derive(Clone, Debug)]
 pub struct EventLogOptions {

@@ -100,7 +100,7 @@ pub fn rotate_key(file: &Path) -> Result<PublicKey, Failure> {
 }
 
 /// Creates a file that contains `text` and that only its owner may read, and syncs it. Fails if the file exists.
-fn create_private(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn create_private(path: &Path, text: &str) -> io::Result<()> {
     let mut file = private_file(path)?;
     // A partial file, as on a full disk, would pass for an existing key at the next attempt.
     file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).inspect_err(|_| {

@@ -18,6 +18,7 @@ pub mod startup;
 pub mod storage_watch;
 #[cfg(feature = "cli")]
 mod subscriber;
+pub mod switch;
 pub mod terminal;
 pub mod token_file;
 pub mod variables;

@@ -76,10 +76,10 @@ pub struct NodeArgs {
     #[arg(help_heading = "Logging")]
     pub log_format: Format,
 
-    /// Events to write to the event log
-    #[arg(long, value_name = "EVENTS", default_value = "all", env = "COTERIE_LOG_EVENTS")]
+    /// Events to write to the event log [default: all; in a secure cluster: membership]
+    #[arg(long, value_name = "EVENTS", env = "COTERIE_LOG_EVENTS")]
     #[arg(help_heading = "Logging")]
-    pub log_events: Events,
+    pub log_events: Option<Events>,
 
     /// Timing preset for pings and timeouts; use the same value on every node
     #[arg(long, value_name = "KIND", default_value = "default", env = "COTERIE_NETWORK")]
@@ -228,17 +228,25 @@ impl NodeArgs {
 
     /// Returns the seed list's file name, or `--seeds`, for the first line of the event log.
     pub fn config_name(&self) -> String {
+        self.used_source().map_or_default(|source| source.to_string())
+    }
+
+    /// Returns the seed list's file, unless the seeds are given inline.
+    pub fn config_file(&self) -> Option<PathBuf> {
+        self.used_source()?.file().map(PathBuf::from)
+    }
+
+    fn used_source(&self) -> Option<SeedSource> {
         let rest = parse_host_port(&self.place).map_or(&[][..], |(_, rest)| rest);
-        let found = || self.seed_source().map_or_default(|source| source.to_string());
-        rest.first().cloned().unwrap_or_else(found)
+        rest.first().map(|config| SeedSource::File(config.into())).or_else(|| self.seed_source().ok())
     }
 
     /// Returns the configuration of the event log.
-    pub fn event_log(&self) -> EventLogOptions {
+    pub fn event_log(&self, is_secure: bool) -> EventLogOptions {
         EventLogOptions {
             files: self.log_file.iter().filter(|pattern| *pattern != "none").cloned().collect(),
             format: self.log_format,
-            events: self.log_events,
+            events: self.log_events.unwrap_or_else(|| Events::by_default(is_secure)),
             stdout: true,
         }
     }

@@ -40,6 +40,8 @@ pub struct OwnAddress {
     pub listen: Option<SocketAddr>,
     /// How the user sets `listen`, for messages.
     pub listen_option: &'static str,
+    /// Confines the node to loopback addresses. The text says how the user lifts that limit.
+    pub loopback_only: Option<&'static str>,
 }
 
 /// A node's advertised address and its listening sockets.
@@ -78,6 +80,31 @@ impl OwnAddress {
         }
     }
 
+    /// Fails if the node is confined to the loopback, and would bind or advertise another address. Call it before the
+    /// node opens other ports or files. A name that does not resolve yet passes, and [`Self::listen`] checks it later.
+    pub async fn check_confinement(&self) -> Result<(), Failure> {
+        if self.loopback_only.is_none() || self.host == AUTO {
+            return Ok(());
+        }
+        self.check_loopback(&resolve_all(&self.host, self.port).await.unwrap_or_default())
+    }
+
+    fn check_loopback(&self, candidates: &[Address]) -> Result<(), Failure> {
+        let Some(opt_out) = self.loopback_only else { return Ok(()) };
+        let is_exposed = |ip: IpAddr| !ip.to_canonical().is_loopback();
+        let advertised = candidates.iter().find(|address| is_exposed(address.ip()));
+        let exposed = match (advertised, self.listen.filter(|listen| is_exposed(listen.ip()))) {
+            (Some(address), _) if self.is_name() => format!("{address} (from {})", self.host),
+            (Some(address), _) => address.to_string(),
+            (None, Some(listen)) => format!("{listen} (from {})", self.listen_option),
+            (None, None) => return Ok(()),
+        };
+        Err(Failure::usage(format!(
+            "{exposed} is not a loopback address, and the seed list has no keys; run `coterie keygen` to secure the \
+             cluster, or {opt_out} to trust every host that can reach it"
+        )))
+    }
+
     /// Returns whether the address can change while the node runs, and the node can then listen at the new one.
     pub fn can_change(&self) -> bool {
         self.host.parse::<IpAddr>().is_err() && self.listen.is_none_or(|listen| listen.ip().is_unspecified())
@@ -111,6 +138,7 @@ impl OwnAddress {
 
     async fn try_listen(&self, seeds: &[SeedEntry], startup: &Startup) -> Result<Listening, Obstacle> {
         let candidates = self.candidates(seeds).await.map_err(Obstacle::Temporary)?;
+        self.check_loopback(&candidates).map_err(Obstacle::Permanent)?;
         let mut address = candidates[0];
         if self.role == Role::Peer && seeds.iter().any(|seed| seed.to_string() == address.to_string()) {
             let problem = format!("{address} is in the seed list; give the peer a different address");
@@ -253,7 +281,35 @@ mod tests {
 
     fn own(host: &str, listen: Option<&str>) -> OwnAddress {
         let listen = listen.map(|listen| listen.parse().unwrap());
-        OwnAddress { role: Role::Seed, host: host.to_owned(), port: 5011, listen, listen_option: "--listen" }
+        OwnAddress {
+            role: Role::Seed,
+            host: host.to_owned(),
+            port: 5011,
+            listen,
+            listen_option: "--listen",
+            loopback_only: None,
+        }
+    }
+
+    #[test]
+    fn confined_node_rejects_every_address_beyond_the_loopback() {
+        let check = |listen, candidates: &[&str]| {
+            let candidates: Vec<Address> = candidates.iter().map(|it| it.parse().unwrap()).collect();
+            assert!(own("a", listen).check_loopback(&candidates).is_ok(), "only a confined node is checked");
+            let confined = OwnAddress { loopback_only: Some("opt out"), ..own("a", listen) };
+            confined.check_loopback(&candidates).map_err(|failure| failure.to_string())
+        };
+        assert_eq!(check(None, &["127.0.1.1:1", "[::1]:1"]), Ok(()));
+        assert_eq!(check(Some("[::ffff:127.0.0.1]:2"), &["127.0.0.1:1"]), Ok(()));
+        for (listen, candidates, named) in [
+            (None, &["127.0.1.1:1", "192.0.2.1:1"][..], "192.0.2.1:1 (from a)"),
+            (Some("127.0.0.1:2"), &["192.0.2.1:1"], "192.0.2.1:1 (from a)"),
+            (Some("0.0.0.0:2"), &["127.0.0.1:1"], "0.0.0.0:2 (from --listen)"),
+            (Some("[::]:2"), &[], "[::]:2 (from --listen)"),
+        ] {
+            let error = check(listen, candidates).unwrap_err();
+            assert!(error.starts_with(named) && error.contains("opt out"), "{error}");
+        }
     }
 
     /// Returns the preferred one of `addresses`, each of which says whether the host has it.

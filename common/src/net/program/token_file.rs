@@ -1,12 +1,27 @@
 //! A file that contains a join token, as `coterie token` prints it.
 
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use super::key_file::create_private;
 use crate::Token;
 use crate::net::platform::{Readers, read_text, regular_target, replace_file};
 use crate::net::{Failure, lock};
+
+/// The name of the token file that `coterie keygen` writes beside the seed list.
+pub const JOIN_TOKEN: &str = "join.token";
+
+/// Returns the file [`JOIN_TOKEN`] beside the seed list `list`, for a member that was given no token.
+///
+/// A file that this user cannot read only causes a warning, because seeds with `--admit open` need no token.
+pub fn join_token_beside(list: &Path) -> Option<PathBuf> {
+    let file = Some(list.with_file_name(JOIN_TOKEN)).filter(|file| file.is_file())?;
+    let warn =
+        |error: &std::io::Error| tracing::warn!("{}: {error}; joining without a token", file.display());
+    std::fs::File::open(&file).inspect_err(warn).ok()?;
+    Some(file)
+}
 
 /// Reads the token in `file`. The error omits the file's content, which is secret.
 pub fn read_token(file: &Path) -> Result<Token, Failure> {
@@ -45,6 +60,11 @@ pub fn write_token(file: &Path, token: &Token) -> Result<(), Failure> {
     })?;
     replace_file(file, format!("{token}\n").as_bytes(), Readers::Owner)
         .map_err(|error| Failure::running(format!("{name}: {error}")))
+}
+
+/// Creates `file` with `token`, so that only its owner may read it. Fails if anything exists at that path.
+pub fn create_token(file: &Path, token: &Token) -> std::io::Result<()> {
+    create_private(file, &format!("{token}\n"))
 }
 
 fn check_replaceable(file: &Path) -> Result<(), String> {
