@@ -1,13 +1,7 @@
-# The values for production. They give the seeds the settings that `coterie init` writes for systemd hosts.
+# The values for production. They name the keys, and add monitoring, CPU and zones to the defaults of the chart.
 # docs/operate/kubernetes.md passes this file to `helm install`, and then adds the backups and an operator.
 secure:
   existingSecret: coterie-keys
-
-env:
-  # A lease keeps two members from leading at once. A dead pod's work moves after this time.
-  COTERIE_LEASE: 10s
-  # Accept backups and changes from other pods. They still need an operator's token or the seed's key.
-  COTERIE_CHANGES_FROM: anywhere
 
 metrics:
   # The Prometheus Operator ignores these annotations. With it, also set metrics.podMonitor.enabled.

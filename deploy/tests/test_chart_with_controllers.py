@@ -12,7 +12,8 @@ from kubernetes_manual import Manual
 
 CONTROLLER = "system:serviceaccount:kube-system:statefulset-controller"
 NAMESPACES = (f"test-{number}" for number in itertools.count())
-VALUES = f"image.repository={REPOSITORY},minReadySeconds=0"
+KEYLESS = f"image.repository={REPOSITORY},minReadySeconds=0"
+VALUES = f"{KEYLESS},insecure=true"
 ALL_RESTARTED = ["coterie-2", "coterie-1", "coterie-0"]
 # The default timeout of `kubectl wait`, and a margin.
 SLOW_RESTORE_SECONDS = 35
@@ -252,10 +253,12 @@ def test_drain_pauses_after_each_seed(pods):
 def test_chart_of_5f91e979_is_upgraded(pods, tmp_path, reuse):
     run("git", "-C", ROOT, "archive", "--output", tmp_path / "chart.tar", "5f91e979", "deploy/helm/coterie")
     run("tar", "-xf", "chart.tar", cwd=tmp_path)
-    release = Release(pods, chart=tmp_path / "deploy/helm/coterie").settle()
+    release = Release(pods, KEYLESS, chart=tmp_path / "deploy/helm/coterie").settle()
+    upgrade = ["upgrade", "coterie", CHART, reuse, "--set=image.tag=new"]
+    assert "set insecure=true" in release.helm(*upgrade, check=False).stderr
+    upgrade.append("--set=insecure=true")
     release.take_down("coterie-0")
     release.wait_for_guard()
-    upgrade = ["upgrade", "coterie", CHART, reuse, "--set=image.tag=new"]
     assert "seed coterie-0 is not ready" in release.helm(*upgrade, check=False).stderr
     release.bring_up("coterie-0")
     release.wait_for_ready(3)

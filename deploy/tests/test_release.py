@@ -194,8 +194,8 @@ def test_wheel_confirms_a_kill(install: Install, images: dict[str, str]) -> None
 
 def test_chart_confirms_a_kill(images: dict[str, str]) -> None:
     with ApiServer(with_controllers=True) as api, Pods(api, images["amd64"]) as pods:
-        repository = f"--set=image.repository={REPOSITORY}"
-        api.helm("install", "coterie", FILES / CHART, "-n", "coterie", "--create-namespace", repository)
+        values = f"--set=image.repository={REPOSITORY},insecure=true"
+        api.helm("install", "coterie", FILES / CHART, "-n", "coterie", "--create-namespace", values)
         start_with_late_names(pods)
         assert pods["coterie-0"].container["image"] == f"{REPOSITORY}:{VERSION}"
         api.kubectl("apply", "-n", "default", "-f", EXAMPLES / "sidecar.yaml")

@@ -28,12 +28,16 @@ ports:
 bindAddress: 0.0.0.0
 
 secure:
-  # A Secret with the output of `coterie keygen`: config.csv and one key file per seed. Without it, the cluster is
-  # insecure. Set it at the installation. Scoped tokens, as in deploy/helm/examples/teams.yaml, need it too.
+  # Required. A Secret with the output of `coterie keygen`: config.csv and one key file per seed. Set it at the
+  # installation. The seeds then accept backups and changes from other pods that have an operator's token or a seed's key.
   existingSecret: ""
+# Runs the seeds without keys, so that any pod that can reach them can join and read. It has no effect with a Secret.
+insecure: false
 
-# Variables of docs/reference/cli.md, such as `COTERIE_LEASE: 10s`. They also apply to commands run by `kubectl exec`.
-env: {}
+# Variables of docs/reference/cli.md. They also apply to commands run by `kubectl exec`. An empty value unsets one.
+env:
+  # A lease keeps two members from leading at once. A dead pod's work moves after this time.
+  COTERIE_LEASE: 10s
 
 # The claims remain after `helm uninstall`. Kubernetes does not allow a later change of these values.
 storage:

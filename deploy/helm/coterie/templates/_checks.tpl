@@ -43,6 +43,12 @@ until it is ready, so that seed may be down. If no seed is ready, there is no qu
 {{- end -}}
 {{- end -}}
 
+{{- define "coterie.checkKeys" -}}
+{{- if not (or .Values.secure.existingSecret .Values.insecure) -}}
+  {{- fail "the seeds have no keys; put the output of `coterie keygen` into a Secret and set secure.existingSecret, or set insecure=true to trust every pod that can reach the seeds (see docs/operate/kubernetes.md)" -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "coterie.checkPorts" -}}
 {{- if ne (len (uniq (splitList "," (join "," (values .Values.ports))))) (len .Values.ports) -}}
   {{- fail "two of ports.cluster, ports.monitor and ports.http are equal; give each its own number" -}}

@@ -1,3 +1,4 @@
+{{- include "coterie.checkKeys" . -}}
 {{- include "coterie.checkPorts" . -}}
 {{- include "coterie.checkUpgrade" . -}}
 {{- $name := include "coterie.name" . -}}
@@ -77,9 +78,9 @@ spec:
             "COTERIE_LOG_FILE" "none"
           }}
           {{- if .Values.secure.existingSecret }}
-          {{- $env = merge $env (dict "COTERIE_CONFIG" "/etc/coterie/list/config.csv" "COTERIE_KEY_FILE" "/etc/coterie/seed.key") }}
+          {{- $env = merge $env (dict "COTERIE_CONFIG" "/etc/coterie/list/config.csv" "COTERIE_KEY_FILE" "/etc/coterie/seed.key" "COTERIE_CHANGES_FROM" "anywhere") }}
           {{- else }}
-          {{- $env = merge $env (dict "COTERIE_SEEDS" (include "coterie.seeds" .)) }}
+          {{- $env = merge $env (dict "COTERIE_SEEDS" (include "coterie.seeds" .) "COTERIE_INSECURE" "true") }}
           {{- end }}
           env:
             - name: POD_NAME
