@@ -4,6 +4,7 @@
 #   Kill a peer:   docker kill peer3
 #   Add peers:     docker compose up -d --scale peers=4
 # Every node serves HTTP on its port 8080. Only the port of seed1 is published, on 127.0.0.1.
+# The nodes have no keys, so COTERIE_INSECURE lets them trust every container on the network. docker/secure.yml adds keys.
 
 x-node: &node
   image: coterie:demo
@@ -21,6 +22,7 @@ x-seed: &seed
     logs: { condition: service_completed_successfully }
 
 x-seed-variables: &seed-variables
+  COTERIE_INSECURE: "true"
   COTERIE_HTTP: 0.0.0.0:8080
   COTERIE_CONFIG: /etc/coterie/seeds.csv
   COTERIE_LOG_FILE: /logs/outputfile_seed_{port}.txt
@@ -32,6 +34,7 @@ x-peer: &peer
   # A peer retries until the seeds have a leader, so it need not wait for their first health check.
   depends_on: [seed1, seed2, seed3]
   environment: &peer-variables
+    COTERIE_INSECURE: "true"
     COTERIE_HTTP: 0.0.0.0:8080
     COTERIE_CONFIG: /etc/coterie/seeds.csv
     COTERIE_LOG_FILE: /logs/outputfile_peer_{port}.txt

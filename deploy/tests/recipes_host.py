@@ -118,6 +118,7 @@ class Host(ExitStack):
 
     def shell(self, script):
         environment = ["env", "-i", "HOME=/root", "PATH=/usr/sbin:/usr/bin", "COTERIE_MESSAGES=0"]
+        environment.append("COTERIE_INSECURE=true")
         bash = ["bash", "-o", "pipefail", "-ec", f"cd\n{script}"]
         return ["nsenter", "--target", str(self.init), "--all", *environment, *bash]
 

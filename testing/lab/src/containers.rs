@@ -95,6 +95,7 @@ impl Containers {
         let mut args = vec!["run", "--detach", "--name", &container, "--label", &label, "--network", &label];
         args.extend(["--ip", &ip, "--network-alias", &name, "--read-only", "--cap-drop", "ALL"]);
         args.extend(["--security-opt", "no-new-privileges:true", "--volume", &list, "--volume", &logs]);
+        args.extend(["--env", "COTERIE_INSECURE=true"]);
         let extra = match role {
             Role::Seed => {
                 run("docker", &["volume", "create", "--label", &label, &container])?;

@@ -140,10 +140,10 @@ fn check_secure_cluster(composed: &Composed) {
     let result = Command::new("docker").args(["exec", "seed1", "/coterie", "members"]).output().unwrap();
     assert!(String::from_utf8_lossy(&result.stdout).contains(", 5 members"), "{result:?}");
     // A client on another host gets the members only with a token. It gets just the list and the token, because
-    // `coterie` would use a seed's key that lies beside the list.
+    // `coterie` would use a seed's key or a join.token that lies beside the list.
     let given = tempfile::tempdir().unwrap();
-    for name in ["seeds.csv", "join.token"] {
-        output("docker", &["cp", &format!("seed1:/keys/{name}"), given.path().to_str().unwrap()]);
+    for (name, copy) in [("seeds.csv", "seeds.csv"), ("join.token", "given.token")] {
+        output("docker", &["cp", &format!("seed1:/keys/{name}"), given.path().join(copy).to_str().unwrap()]);
     }
     output("chmod", &["-R", "a+rX", given.path().to_str().unwrap()]);
     let keys = format!("{}:/keys:ro", given.path().display());
@@ -154,7 +154,7 @@ fn check_secure_cluster(composed: &Composed) {
         String::from_utf8_lossy(&[result.stdout, result.stderr].concat()).into_owned()
     };
     assert!(ask(&[]).contains("needs a token"), "{}", ask(&[]));
-    let members = ask(&["-e", "COTERIE_TOKEN_FILE=/keys/join.token"]);
+    let members = ask(&["-e", "COTERIE_TOKEN_FILE=/keys/given.token"]);
     assert!(members.contains(", 5 members"), "{members}");
     run(&["down", "-v"]);
 }

@@ -157,6 +157,7 @@ impl<'a> Cluster<'a> {
         let (address, list) = (self.address(host).to_string(), seed_list_path(self.lab.path()));
         let add_node = |command: &mut Command, words: &[&str]| {
             command.arg(program()).args(words).arg(&address).arg("--config").arg(&list);
+            command.env("COTERIE_INSECURE", "true");
             command.args(["--failure-timeout", "2s", "--log-file"]).arg(self.file(host, "log"));
         };
         let dns = SocketAddr::new(self.address(host).ip(), DNS_PORT);
