@@ -5,6 +5,7 @@ mod file;
 pub mod fuzz;
 mod replace;
 mod restore;
+mod running;
 
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -55,9 +56,9 @@ pub enum BackupCommand {
     },
     /// Create one seed's data directory from a backup
     ///
-    /// Stop all seeds of the former cluster first. The restored cluster has a new ID, one seed, no members, and higher
-    /// epochs than the former one. Start that seed, then add the others with seed-add. Running peers rejoin by
-    /// themselves. The command does not contact any node.
+    /// Stop all seeds of the former cluster first. The command contacts them, and exits with status 1 if they still have
+    /// a quorum. The restored cluster has a new ID, one seed, no members, and higher epochs than the former one. Start
+    /// that seed, then add the others with seed-add. Running peers rejoin by themselves.
     #[command(after_help = "Example:\n  coterie backup restore cluster.backup --address 10.0.0.1:5011")]
     Restore(RestoreArgs),
 }
@@ -72,7 +73,7 @@ impl BackupCommand {
                 BackupCommand::Verify { file } => {
                     print(&describe(&Backup::read(&file)?, &file, "is intact")).map(drop)
                 }
-                BackupCommand::Restore(args) => args.execute(),
+                BackupCommand::Restore(args) => args.execute().await,
             }
         })
     }

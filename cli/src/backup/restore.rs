@@ -15,6 +15,7 @@ use coterie_seed::core::registry::{restored_from, successor_index};
 use coterie_seed::raft::Store;
 
 use super::file::Backup;
+use super::running::check_stopped;
 use crate::seed_client::print;
 use crate::tokens::advice::after_restore;
 
@@ -54,7 +55,7 @@ pub struct RestoreArgs {
 }
 
 impl RestoreArgs {
-    pub(super) fn execute(self) -> Result<(), Failure> {
+    pub(super) async fn execute(self) -> Result<(), Failure> {
         let Backup { origin, registry } = Backup::read(&self.file)?;
         let now = wall();
         let epoch = first_epoch(registry.applied(), origin.saved_at, now, self.epoch_above)?;
@@ -62,6 +63,7 @@ impl RestoreArgs {
         let (host, port) = split_host_port(&self.address).map_err(Failure::usage)?;
         // A data directory's name expands like a key file's.
         let data = key_file_of(&self.data_dir, host, parse_port(port).map_err(Failure::usage)?);
+        check_stopped(&registry).await?;
         // The directory ID 0 is reserved for "no directory".
         let directory_id = Some(rand::random::<u64>() | 1);
         let seed = SeedRecord { address: self.address.clone(), directory_id, key };
@@ -86,7 +88,7 @@ impl RestoreArgs {
                 )?;
             }
         }
-        print("first stop every seed of the former cluster and keep it stopped, or two clusters will run")?;
+        print("keep every seed of the former cluster stopped until you have emptied its data directory")?;
         print(&format!(
             "start seed {}, then add the other seeds with `coterie seed-add`; each needs an empty data directory",
             self.address

@@ -307,6 +307,43 @@ fn refused_restore_changes_nothing() {
 }
 
 #[test]
+fn restore_is_refused_while_the_backups_cluster_has_a_quorum() {
+    for mut cluster in [TestCluster::form_secure(3, 1), TestCluster::form(3, 1, &[])] {
+        let file = save(&cluster);
+        let (address, data) = (cluster.address(0).to_string(), cluster.path().join("restored"));
+        let restore = ["backup", "restore", text(&file), "--address", &address, "--data-dir", text(&data)];
+        cluster.kill(0);
+        fail(&restore, 1, "still runs the backup's cluster");
+        assert!(!data.exists());
+
+        // One seed of three cannot commit anything.
+        cluster.kill(1);
+        let last = cluster.address(2).to_string();
+        let list = seed_list_path(cluster.path());
+        wait_until("the loss of the quorum", || {
+            !run(&["seed", "--check", &last, "--config", text(&list)]).status.success()
+        });
+        succeed(&restore);
+    }
+}
+
+#[test]
+fn restore_ignores_empty_seeds_and_another_cluster() {
+    let mut cluster = TestCluster::form(3, 1, &[]);
+    let file = save(&cluster);
+    let address = cluster.address(0).to_string();
+    lose_seeds(&mut cluster);
+    // Two seeds wait for the third. With the third, they bootstrap another cluster at the same addresses.
+    for (seeds, event) in [(&[1, 2][..], "LISTENING"), (&[0], "LEADER")] {
+        let mark = cluster.mark();
+        seeds.iter().for_each(|seed| cluster.start(*seed));
+        cluster.wait_for(event, mark, &[1, 2], |_, it| it.event == event);
+        let data = cluster.path().join(event);
+        succeed(&["backup", "restore", text(&file), "--address", &address, "--data-dir", text(&data)]);
+    }
+}
+
+#[test]
 fn save_keeps_the_backup_of_seeds_that_have_lost_their_data() {
     let mut cluster = TestCluster::form(1, 0, &[]);
     let file = save(&cluster);

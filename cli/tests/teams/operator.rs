@@ -130,14 +130,6 @@ fn operator_sees_tokens_from_first_use_to_the_loss_of_their_signer() {
 
     let named = format!("token {} (team-a)", new.id());
     stdout(&cluster, "backup save cluster.backup");
-    let restored =
-        stdout(&cluster, &format!("backup restore cluster.backup --address {first} --data-dir restored"));
-    assert!(restored.contains("stop every seed of the former cluster"), "{restored}");
-    let invalid: Vec<_> = restored.lines().filter(|line| line.starts_with("token ")).collect();
-    assert_eq!(
-        invalid,
-        [format!("{named} admits no new address until you add the seed that signed it, with the same key")]
-    );
 
     let (code, _, notices) = coterie(&cluster, &format!("seed-remove {last}"));
     assert_eq!(code, Some(0), "{notices}");
@@ -156,6 +148,16 @@ fn operator_sees_tokens_from_first_use_to_the_loss_of_their_signer() {
     let series =
         format!("coterie_token_signer_valid{{id=\"{}\",name=\"team-a\",rights=\"scoped\"}} 0\n", new.id());
     wait_until(&series, || get(http_address(&cluster, 0), "/metrics").2.contains(&series));
+
+    [0, 1].into_iter().for_each(|seed| cluster.kill(seed));
+    let restored =
+        stdout(&cluster, &format!("backup restore cluster.backup --address {first} --data-dir restored"));
+    assert!(restored.contains("keep every seed of the former cluster stopped"), "{restored}");
+    let invalid: Vec<_> = restored.lines().filter(|line| line.starts_with("token ")).collect();
+    assert_eq!(
+        invalid,
+        [format!("{named} admits no new address until you add the seed that signed it, with the same key")]
+    );
 }
 
 #[test]

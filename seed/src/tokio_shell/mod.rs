@@ -30,3 +30,5 @@ pub use metrics::metric_catalog;
 pub use node::{Handle, run, start, start_listening, start_on};
 #[cfg(feature = "cli")]
 pub use options::{SeedArgs, main};
+#[doc(hidden)]
+pub use successor::{QUORUM_CHECK_TIME, find_ready_seed};

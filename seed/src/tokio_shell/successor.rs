@@ -17,7 +17,7 @@ use crate::raft::Store;
 
 /// The time for which the other seeds are checked for a quorum. It covers an election, and the start of seeds that were
 /// launched together.
-const QUORUM_CHECK_TIME: Duration = Duration::from_secs(6);
+pub const QUORUM_CHECK_TIME: Duration = Duration::from_secs(6);
 
 /// The pause between two rounds of checks.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -103,7 +103,7 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
 }
 
 /// Returns one of `seeds` that reports a quorum within `time`, if any does.
-async fn find_ready_seed<'a>(auth: &Authenticator, seeds: &[&'a str], time: Duration) -> Option<&'a str> {
+pub async fn find_ready_seed<'a>(auth: &Authenticator, seeds: &[&'a str], time: Duration) -> Option<&'a str> {
     let first_ready = async {
         loop {
             let checked = join_all(seeds.iter().map(|seed| check::has_quorum(auth, seed))).await;
