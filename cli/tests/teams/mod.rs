@@ -1,6 +1,7 @@
 //! Teams that share a secure cluster: scoped tokens, read-only tokens, and what operators see of them.
 
 mod credentials;
+mod expired_tokens;
 mod hook_secrets;
 mod host_drain;
 mod manual;

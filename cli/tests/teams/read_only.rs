@@ -36,7 +36,7 @@ pub(super) fn run_with(cluster: &TestCluster, token: &Path, line: &str) -> (bool
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
-fn client_key() -> SecretKey {
+pub(super) fn client_key() -> SecretKey {
     SecretKey::from_bytes([9; 32])
 }
 

@@ -83,7 +83,11 @@ impl DeathCommand {
             let result =
                 result.and_then(|()| self.lost_checkpoint().map_or(Ok(()), |done| self.rewrite(done)));
             let result = result.map_err(|reason| format!("{reason}; later deaths stay queued"));
-            health.record(&hook, &result);
+            // A removed peer whose token has expired may not read until it has rejoined. That is no failure of the hook.
+            let is_removed = node.member_address().is_some_and(|own| latest.view().at(own).is_none());
+            if result.is_ok() || !is_removed || latest.view().epoch == Epoch(0) {
+                health.record(&hook, &result);
+            }
             if result.is_ok() {
                 seen = Some(latest.cursor());
                 tokio::select! {

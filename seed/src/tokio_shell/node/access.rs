@@ -5,14 +5,14 @@
 //! the only check.
 //!
 //! A read-only token allows every read, but no registration, broadcast or session of a member. An operator's token adds
-//! backups or permits to that.
+//! backups or permits to that. An expired join token allows only the requests with which its member rejoins.
 
 use coterie_common::base::clock::wall;
 use coterie_common::history::Actor;
 use coterie_common::wire::message::{
     Class, Credentials, ExitMessage, Joiner, OperatorMessage, ProblemMessage, SessionMessage,
 };
-use coterie_common::{Message, PublicKey, RejectReason, Rejection, Token};
+use coterie_common::{Address, Incarnation, Message, PublicKey, RejectReason, Rejection, Token};
 
 use super::connections::OpenConnection;
 use crate::core::Registry;
@@ -39,6 +39,8 @@ const CANNOT_BROADCAST: &str = "so it cannot broadcast; use a join token or a se
 pub(super) enum Verdict {
     /// Pass the message to the core.
     Allow,
+    /// Keep this `Open` and the later messages until the log has reached the incarnation.
+    Hold(Incarnation),
     /// Drop the message and keep the connection open.
     Discard,
     /// Like `Discard`, and record the refusal.
@@ -47,6 +49,8 @@ pub(super) enum Verdict {
     RejectBroadcast(String),
     /// Drop the request for a permit, and answer with this rejection.
     RejectPermit(Rejection),
+    /// Like `Close`, and record no refusal.
+    CloseUntilRejoin(String),
     /// Close the connection with this reason.
     Close(String),
 }
@@ -108,6 +112,12 @@ impl Access<'_> {
         }
     }
 
+    /// Returns whether the connection may not read, but has a token that readmits `address`.
+    fn may_only_rejoin(&self, connection: &OpenConnection, address: Address) -> bool {
+        self.registry.readmitted_address(&connection.pass) == Some(address)
+            && self.check_credentials(connection).is_err()
+    }
+
     /// Checks the credentials, and stores the token with which the connection reads.
     fn admit_reader(&self, connection: &mut OpenConnection) -> Result<(), Rejection> {
         connection.reader_token = self.check_credentials(connection)?.cloned().map(Box::new);
@@ -143,6 +153,7 @@ impl Access<'_> {
             SessionMessage::ChangesSince(_) if !self.is_reader(connection) => {
                 match self.admit_reader(connection) {
                     Ok(()) => Verdict::Allow,
+                    Err(_) if self.registry.readmitted_address(&connection.pass).is_some() => Verdict::Discard,
                     Err(rejection) if connection.pass.token.is_some() => Verdict::Deny(rejection),
                     Err(_) => Verdict::Discard,
                 }
@@ -156,6 +167,13 @@ impl Access<'_> {
             }
             // The transport has checked the run ID against the key, and the core checks it against the member.
             SessionMessage::Open { member, .. } if self.registry.member(*member).is_some() => Verdict::Allow,
+            // The core closes the session of an incarnation that has ended.
+            SessionMessage::Open { member, .. } if self.may_only_rejoin(connection, member.address) => {
+                let is_ahead = self.registry.may_be_member(*member);
+                if is_ahead { Verdict::Hold(member.incarnation) } else { Verdict::Allow }
+            }
+            // A former member learns of its removal, or of a rollback, from this answer. It has only the epoch.
+            SessionMessage::Confirm(member) if self.may_only_rejoin(connection, member.address) => Verdict::Allow,
             // The core would accept reports and links from the session, in case this seed's log lags.
             SessionMessage::Open { .. } if self.is_reader(connection) => {
                 Verdict::Close(format!("the token is {kind}, so it cannot open the session of a member"))
@@ -191,6 +209,13 @@ impl Access<'_> {
                 Ok(()) => {
                     connection.was_authorized = true;
                     Verdict::Allow
+                }
+                // The hooks and the HTTP server of a removed member still send reads. They succeed after its rejoin.
+                Err(rejection)
+                    if self.registry.readmitted_address(&connection.pass).is_some()
+                        && !matches!(message, SessionMessage::Broadcast { .. }) =>
+                {
+                    Verdict::CloseUntilRejoin(format!("the token allows only a rejoin ({rejection})"))
                 }
                 Err(rejection) if connection.pass.token.is_some() => {
                     Verdict::Close(format!("the seed does not accept the token ({rejection})"))

@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::events::Queue;
+use super::held::HeldSession;
 
 /// The role of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +86,8 @@ pub(super) struct Connections {
     seed_processes: BTreeMap<u64, SeedProcess>,
     /// The ID and server task of each inbound Raft connection, keyed by the mesh connection that it depends on.
     raft_servers: BTreeMap<u64, (u64, JoinSet<()>)>,
+    /// The sessions that wait until this seed has applied their member's join.
+    pub(super) held: BTreeMap<u64, HeldSession>,
     /// The last connection ID. IDs are never reused.
     last: u64,
     /// Events from the connections, except messages from other seeds.
@@ -107,6 +110,7 @@ impl Connections {
             open: BTreeMap::new(),
             seed_processes: BTreeMap::new(),
             raft_servers: BTreeMap::new(),
+            held: BTreeMap::new(),
             last: 0,
             inbox: mpsc::channel(INBOX_FRAMES_MAX),
             from_seeds: mpsc::channel(INBOX_FRAMES_MAX),
@@ -268,6 +272,7 @@ impl Connections {
     pub(super) fn remove(&mut self, id: u64) -> Option<OpenConnection> {
         self.limiter.remove(id);
         self.seed_processes.remove(&id);
+        self.held.remove(&id);
         self.stop_raft_server(id);
         self.open.remove(&id)
     }

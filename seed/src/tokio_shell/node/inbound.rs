@@ -42,6 +42,7 @@ impl Node {
             self.close_outdated_seeds();
         }
         self.send_history_if_changed();
+        self.release_held_sessions();
         check_own_directory(self.core.registry(), self.identity, &self.options)
     }
 
@@ -267,7 +268,7 @@ impl Node {
     }
 
     /// Passes a session's message to the core if the access rules allow it.
-    fn handle_session_message(&mut self, id: u64, wire: Wire, message: Message) {
+    pub(super) fn handle_session_message(&mut self, id: u64, wire: Wire, message: Message) {
         self.connections.set_kind(id, ConnectionKind::Session(wire));
         if let Some(connection) = self.connections.get(id) {
             // A withdrawal must not wait until a joiner's whole view is written.
@@ -280,6 +281,7 @@ impl Node {
             connection.accepts_compression = wire == Wire::Native && version.supports(Feature::Compression);
             self.step(Input::Session { session: SessionId(id), wire, message: Message::Versions(build) });
         }
+        let Some(message) = self.unless_held(id, wire, message) else { return };
         let Some(connection) = self.connections.get_mut(id) else { return };
         let access = Access { options: &self.options, registry: self.core.registry() };
         if let Some((rejection, reason)) = access.change_rejection(connection, &message) {
@@ -305,6 +307,7 @@ impl Node {
                 }
                 self.step(Input::Session { session: SessionId(id), wire, message });
             }
+            Verdict::Hold(incarnation) => self.hold_session(id, incarnation, wire, message),
             Verdict::Discard => {}
             Verdict::Deny(rejection) => self.record_denied_message(id, &message, rejection.message()),
             Verdict::RejectBroadcast(reason) => {
@@ -318,6 +321,7 @@ impl Node {
                     &Message::Session(SessionMessage::Operator(OperatorMessage::Permit(Err(rejection)))),
                 );
             }
+            Verdict::CloseUntilRejoin(reason) => self.close_with_reason(id, CloseReason::Rejected(reason)),
             Verdict::Close(reason) => {
                 self.record_denied_message(id, &message, &reason);
                 self.close_with_reason(id, CloseReason::Rejected(reason));

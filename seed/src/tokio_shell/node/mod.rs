@@ -19,6 +19,7 @@ mod events;
 mod handle;
 mod handshakes;
 mod health;
+mod held;
 mod hellos;
 mod inbound;
 mod log;

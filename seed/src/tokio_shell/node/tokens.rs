@@ -60,8 +60,7 @@ impl Node {
         self.core.set_warning(&SCOPES_NOT_ISOLATED, lacks_isolation.then(|| OPEN_ADMISSION.to_owned()));
     }
 
-    /// Records that the token of session `id` is still in use, or closes the session if the token is restricted and has
-    /// expired. A session with an unrestricted token outlasts the expiry, as in earlier releases.
+    /// Records that the token of session `id` is still in use, or closes the session if the token has expired.
     fn poll_reader(&mut self, id: u64) {
         let access = Access { options: &self.options, registry: self.core.registry() };
         let Some(connection) = self.connections.get_mut(id) else { return };
@@ -71,8 +70,9 @@ impl Node {
         }
         let Some(token) = connection.reader_token.as_deref() else { return };
         let now = wall();
-        let has_expired = token.restriction.is_some() && token.until < now;
-        if has_expired && let Err(rejection) = access.check_credentials(connection) {
+        if token.until < now
+            && let Err(rejection) = access.check_credentials(connection)
+        {
             self.end_access(id, &rejection);
         } else if let Some(token) = connection.token_used_for_reads() {
             self.core.note_token_read(token, now);

@@ -85,19 +85,21 @@ impl Registry {
     }
 
     /// Checks that a client that has proved `key` and presents `pass` may send requests. It must be a member, or have a
-    /// token that is valid or has admitted it before.
+    /// valid token.
     pub fn check_access(&self, key: PublicKey, pass: &Credentials, now: Timestamp) -> Result<(), Rejection> {
         match &pass.token {
             _ if self.is_member_key(key, pass) => Ok(()),
-            Some(token) => self.check_valid(token, now).or_else(|rejection| {
-                let id = token.id();
-                // The client has not proved the address. Only a join token can have admitted it.
-                let is_known =
-                    token.can_join() && pass.member.is_some_and(|address| self.readmits(id, address));
-                if is_known && !self.admissions.is_revoked(id) { Ok(()) } else { Err(rejection) }
-            }),
+            Some(token) => self.check_valid(token, now),
             None => reject("the client is not a member and has no token"),
         }
+    }
+
+    /// Returns the address that `pass` names, if its token readmits that address even after an expiry.
+    ///
+    /// The client has not proved the address, so this allows only the requests of a rejoin.
+    pub fn readmitted_address(&self, pass: &Credentials) -> Option<Address> {
+        let token = pass.token.as_ref().filter(|token| token.can_join())?.id();
+        pass.member.filter(|address| self.readmits(token, *address) && !self.admissions.is_revoked(token))
     }
 
     /// Returns whether `key` belongs to the member that `pass` names.

@@ -35,7 +35,9 @@ fn expired_reusable_token_readmits_only_its_addresses() {
     cluster.expire_tokens();
     cluster.leave(removed);
     let pass = Credentials { member: Some(address(1)), token: Some(token.clone()) };
-    assert_eq!(cluster.registry.check_access(Cluster::member_key(99).public(), &pass, cluster.now), Ok(()));
+    assert!(cluster.registry.check_access(Cluster::member_key(99).public(), &pass, cluster.now).is_err());
+    assert_eq!(cluster.registry.readmitted_address(&pass), Some(address(1)));
+    assert_eq!(cluster.registry.readmitted_address(&Credentials { member: Some(address(3)), ..pass }), None);
     cluster.join(1, &token).unwrap();
     cluster.join(2, &token).expect("a restart replaces the member");
     assert!(cluster.join(3, &token).unwrap_err().contains("expired"));
