@@ -20,8 +20,8 @@ const RETRY_MIN: Duration = Duration::from_millis(250);
 /// The longest pause before a retry.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// After this many failures in a row, a newer change takes the place of the failed one. A command that always fails
-/// for one kind of change must not block all later changes.
+/// After this many failures in a row, the next change replaces the failed one with a whole view. A command that always
+/// fails for one kind of change must not block all later changes, and must not miss the effect of that change.
 const FAILURES_BEFORE_SKIP: u32 = 4;
 
 /// How long the command for one change may take.
@@ -186,7 +186,9 @@ async fn run_commands(
     while let Some((position, event)) = next_event(&mut written, done).await {
         let result = health.commands.run(&command, &event, TIME_MAX).await;
         health.record(&hook, &result);
-        if result.is_err() {
+        if result.is_ok() {
+            done = Some(position);
+        } else {
             failures += 1;
             if failures < FAILURES_BEFORE_SKIP {
                 sleep(backoff.next_delay()).await;
@@ -196,12 +198,12 @@ async fn run_commands(
                 continue;
             }
             tracing::warn!(
-                "{}: skipping epoch {} after {failures} failures",
+                "{}: skipping epoch {} after {failures} failures; the command gets the whole view instead",
                 hook.name,
                 position.cursor.epoch
             );
+            done = None;
         }
-        done = Some(position);
         failures = 0;
         backoff.reset();
     }
@@ -271,7 +273,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failing_change_does_not_block_later_ones() {
+    async fn whole_view_replaces_a_failing_change() {
         let temp_dir = tempfile::tempdir().unwrap();
         let (known, health) = start_hooks(temp_dir.path(), r#"tee -a events | grep -qv '"epoch":5'"#);
         let events = || std::fs::read_to_string(temp_dir.path().join("events")).unwrap_or_default();
@@ -284,6 +286,8 @@ mod tests {
         }
         wait_until(|| events().contains(r#""epoch":6"#) && !is_failing(&health)).await;
         assert_eq!(events().matches(r#""epoch":5"#).count(), FAILURES_BEFORE_SKIP as usize);
+        let last: Value = serde_json::from_str(events().lines().last().unwrap()).unwrap();
+        assert_eq!((&last["event"], &last["epoch"]), (&json!("view"), &json!(6)));
     }
 
     /// If the command ran first, a proxy would reload the old file and keep it until the next change.
