@@ -45,6 +45,19 @@ fn matches_pattern(actual: &Value, pattern: &Value) -> bool {
     }
 }
 
+/// A corrected result: up to 0.5.0, a service had its instances with a host name or without a port in `other_instances`.
+/// The recorded services have one member, so the single list is ordered by ID.
+fn merge_instance_lists(pattern: &mut Value) {
+    if let Some(services) = pattern.get_mut("services").and_then(Value::as_array_mut) {
+        services.iter_mut().for_each(merge_instance_lists);
+    }
+    if let Some(Value::Array(others)) = pattern.as_object_mut().and_then(|it| it.remove("other_instances")) {
+        let instances = pattern["instances"].as_array_mut().unwrap();
+        instances.extend(others);
+        instances.sort_by(|a, b| a["id"].as_str().cmp(&b["id"].as_str()));
+    }
+}
+
 /// Sends a request to `recipient`, or runs a command. Returns the status with the content type, and the body.
 fn perform(cluster: &TestCluster, recipient: &str, request: &str) -> (String, Value) {
     let parse = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| text.split('\n').next().into());
@@ -94,7 +107,8 @@ fn replay(cluster: &TestCluster, file: &str) {
             pattern
         };
         is_after_capitals = request.contains(r#""name":"WEB""#);
-        let pattern: Value = serde_json::from_str(&pattern).unwrap();
+        let mut pattern: Value = serde_json::from_str(&pattern).unwrap();
+        merge_instance_lists(&mut pattern);
         for recipient in recipients.split(',') {
             let mut found = String::new();
             let mut is_as_released = || {

@@ -41,8 +41,8 @@ fn every_reader_shows_the_instances_of_the_command_line() {
         assert_eq!(entry["services"], json!({"web": {"port": 80, "healthy": true}}));
         let addresses = json!(["db.example:83", "127.0.0.9:82", format!("{ip}:81"), format!("{ip}:80")]);
         let web = json(at, "/v1/services/web");
-        assert_eq!(column(&web["other_instances"], "address"), json!([addresses[0]]));
-        assert_eq!(column(&web["instances"], "address"), json!([addresses[1], addresses[2], addresses[3]]));
+        assert_eq!(column(&web["instances"], "address"), addresses);
+        assert_eq!(web.get("other_instances"), None);
         let second = json!({
             "address": format!("{ip}:81"), "member": member.to_string(), "incarnation": entry["incarnation"],
             "healthy": true, "draining": false, "available": true, "tags": {"zone": "a"}, "id": "second",
@@ -55,11 +55,8 @@ fn every_reader_shows_the_instances_of_the_command_line() {
         assert_eq!(json(at, "/v1/services?instance_tag=a")["services"], json!([]));
         assert!(get(at, "/v1/services?metadata=x").2.contains("invalid metadata=x: expected KEY=VALUE"));
         let job = &json(at, "/v1/services")["services"][0];
-        let portless = &job["other_instances"][0];
-        assert_eq!(
-            (&job["instances"], &portless["id"], portless.get("address")),
-            (&json!([]), &json!("job"), None)
-        );
+        assert_eq!(column(&job["instances"], "id"), json!(["job"]));
+        assert_eq!(job["instances"][0].get("address"), None);
 
         let targets = json(at, "/v1/prometheus/targets");
         let first_targets = targets.as_array().unwrap().iter().map(|group| group["targets"][0].clone());

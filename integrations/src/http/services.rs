@@ -51,12 +51,8 @@ impl<'a> ServicesJson<'a> {
 pub(crate) struct ServiceJson<'a> {
     /// The name of the service.
     service: &'a str,
-    /// The matching instances that have an IP address and a port.
+    /// The matching instances.
     instances: Vec<InstanceJson<'a>>,
-    /// The matching instances that have a host name or no port. Absent if there are none.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
-    other_instances: Vec<InstanceJson<'a>>,
 }
 
 /// One service and its instances, at an epoch.
@@ -66,12 +62,8 @@ pub(crate) struct ServiceViewJson<'a> {
     epoch: u64,
     /// The name of the service.
     service: &'a str,
-    /// The matching instances that have an IP address and a port.
+    /// The matching instances.
     instances: Vec<InstanceJson<'a>>,
-    /// The matching instances that have a host name or no port. Absent if there are none.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
-    other_instances: Vec<InstanceJson<'a>>,
 }
 
 /// An instance of a service.
@@ -185,21 +177,15 @@ impl Filter {
             tags,
             details: endpoint.into(),
         };
-        // Released clients expect `IP:PORT` in every entry of `instances`.
-        let has_socket =
-            |(endpoint, _): &(&Endpoint, &Tags)| endpoint.ip().is_some() && endpoint.instance.port != 0;
-        let (instances, others): (Vec<_>, Vec<_>) =
-            self.instances(view, catalog, service).into_iter().partition(has_socket);
         ServiceJson {
             service,
-            instances: instances.into_iter().map(describe).collect(),
-            other_instances: others.into_iter().map(describe).collect(),
+            instances: self.instances(view, catalog, service).into_iter().map(describe).collect(),
         }
     }
 
     fn services<'a>(&self, view: &'a View, catalog: &'a Catalog) -> Vec<ServiceJson<'a>> {
         let services = catalog.endpoint_names().map(|name| self.service(view, catalog, name));
-        services.filter(|it| !it.instances.is_empty() || !it.other_instances.is_empty()).collect()
+        services.filter(|it| !it.instances.is_empty()).collect()
     }
 }
 
@@ -328,8 +314,8 @@ async fn respond(
     Ok(match name {
         _ if client_etag == Some(etag) => (StatusCode::NOT_MODIFIED, header).into_response(),
         Some(name) => {
-            let ServiceJson { service, instances, other_instances } = filter.service(&view, &catalog, name);
-            (header, Json(ServiceViewJson { epoch, service, instances, other_instances })).into_response()
+            let ServiceJson { service, instances } = filter.service(&view, &catalog, name);
+            (header, Json(ServiceViewJson { epoch, service, instances })).into_response()
         }
         None => {
             (header, Json(ServicesJson { epoch, services: filter.services(&view, &catalog) })).into_response()
