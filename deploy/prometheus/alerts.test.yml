@@ -447,6 +447,26 @@ tests:
         eval_time: 35m
         exp_samples: []
 
+  - name: a token without a signer does not hide the expiry of its replacement
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x20
+      - series: 'coterie_token_expiry_timestamp_seconds{job="coterie", instance="s1", id="01", name="team-a"}'
+        values: 9000000x20
+      - series: 'coterie_token_signer_valid{job="coterie", instance="s1", id="01", name="team-a"}'
+        values: 0x20
+      - series: 'coterie_token_expiry_timestamp_seconds{job="coterie", instance="s1", id="02", name="team-a"}'
+        values: 86400x20
+      - series: 'coterie_token_signer_valid{job="coterie", instance="s1", id="02", name="team-a"}'
+        values: 1x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - labels: '{alertname="CoterieTokenExpiring"}'
+            value: 1
+
   # The token expired 23 hours and 40 minutes before the start.
   - name: the alert for an expired token ends after a day
     interval: 1m

@@ -189,10 +189,13 @@ groups:
           runbook: docs/operate/alerts.md#coteriememberunreachable
 
       # The latest expiry of each name and kind counts, so a replacement ends the alert. Members can keep an expired token for
-      # ever, so the alert also ends a day after the expiry.
+      # ever, so the alert also ends a day after the expiry. A token without a signer is unusable, and replaces none.
       - alert: CoterieTokenExpiring
         expr: |
-          max by (job, name, rights) (coterie_token_expiry_timestamp_seconds and on (job, instance) coterie_ready == 1)
+          max by (job, name, rights) (
+            (coterie_token_expiry_timestamp_seconds unless coterie_token_signer_valid == 0)
+            and on (job, instance) coterie_ready == 1
+          )
           - time() < 7 * 86400 > -86400
         for: 10m
         labels:
