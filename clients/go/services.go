@@ -61,6 +61,10 @@ func (c *Client) Register(ctx context.Context, instance Registration) error {
 
 	err := c.persist(ctx, logger, func() error {
 		err := c.call(ctx, "PUT", path, body, nil)
+		// The peer has the instance, and only its disk has failed. This loop registers again after the peer's restart.
+		if hasStatus(err, http.StatusInternalServerError) {
+			err = nil
+		}
 		for ; err == nil; sleep(ctx, c.ttl()/reportsPerTTL) {
 			if err = c.call(ctx, "PUT", path+"/health", health.report(ctx, c.ttl()), nil); err != nil {
 				break

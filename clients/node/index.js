@@ -84,7 +84,10 @@ export class Client {
     const body = { ...instance, checks: [{ ttl: `${this.#ttlMs}ms`, deregister_after: DEREGISTER_AFTER }] };
     for (const backoff = new Backoff(log, signal); !signal?.aborted;) {
       try {
-        await this.#peer.call('PUT', path, { body, signal });
+        await this.#peer.call('PUT', path, { body, signal }).catch((error) => {
+          // The peer has the instance, and only its disk has failed. This loop registers again after the peer's restart.
+          if (error.status !== 500) throw error;
+        });
         while (!signal?.aborted) {
           await this.#peer.call('PUT', `${path}/health`, { body: await report(), signal });
           await sleep(this.#ttlMs / REPORTS_PER_TTL, signal);

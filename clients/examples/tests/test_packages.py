@@ -273,6 +273,17 @@ def test_instance_outlasts_a_restart_of_the_peer(tmp_path, worker):
         expect("", service.terminate)
         expect(listed, service.start)
         expect("", service.kill)
+
+
+@every_language
+def test_instance_is_available_although_the_peer_cannot_save_it(tmp_path, worker):
+    with Cluster(tmp_path, has_leases=False) as cluster:
+        cluster.start_peer("--socket", "peer.sock")
+        [state] = tmp_path.glob("data/peer_*")
+        (state / "registrations.json").mkdir()
+        watcher = cluster.start("watcher", *worker, "watch", "peer.sock")
+        cluster.start("service", *worker, "register", "peer.sock", "web.example")
+        watcher.wait_for_output("web.example:80")
         watcher.terminate()
 
 
