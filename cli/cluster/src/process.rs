@@ -9,6 +9,7 @@ use std::time::Duration;
 use coterie_common::Role;
 use coterie_common::base::clock::{Clock, sleep_thread};
 use coterie_common::net::notify;
+use coterie_common::net::platform::{PRIVATE_MODE, limit_mode, open_private};
 pub use coterie_common::net::process::DIES_WITH;
 
 use super::directory::{NodeRecord, seed_list_path, stderr_path, with_path};
@@ -68,7 +69,8 @@ impl Command {
 
     /// Starts the node. On Linux, the node dies when the calling thread exits.
     pub fn spawn(mut self) -> io::Result<NodeProcess> {
-        let stderr = File::options().create(true).append(true).open(&self.stderr);
+        let stderr = open_private(&self.stderr).and_then(|_| File::options().append(true).open(&self.stderr));
+        limit_mode(&self.stderr, PRIVATE_MODE);
         let stderr = stderr.map_err(|e| with_path(&self.stderr, &e))?;
         NodeProcess::spawn(self.command.stderr(stderr))
     }

@@ -372,9 +372,9 @@ fn data_directory_of_another_cluster_is_rejected() {
     });
 }
 
-/// logrotate moves the file and then sends SIGHUP, which must not stop the node.
+/// logrotate moves the file. It may then send SIGHUP, which must not stop the node.
 #[test]
-fn sighup_reopens_rotated_log_file() {
+fn node_reopens_rotated_log_file() {
     let mut cluster = TestCluster::form(1, 1, &["--messages", "0"]);
     let peer = cluster.peers()[0];
     let node = &cluster.cluster.nodes[peer];

@@ -1,10 +1,13 @@
-//! Opens a log file, and keeps the default one within its size limit.
+//! Opens a log file, keeps it from other users, and keeps the default one within its size limit.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::access::open_without_waiting;
+use super::private::{PRIVATE_MODE, limit_mode};
+use super::replace::regular_target;
 
 /// The start of the name of the default log files. Only these have a size limit, because operators do not configure
 /// log rotation for files that they did not request.
@@ -13,7 +16,15 @@ const BOUNDED_PREFIX: &str = "outputfile_";
 /// The size at which a default log file is rotated, in bytes.
 const BOUNDED_BYTES_MAX: u64 = 64 << 20;
 
-/// Opens a log file for appending, and creates it if necessary.
+/// The mode of this process's log files.
+static MODE: AtomicU32 = AtomicU32::new(PRIVATE_MODE);
+
+/// Sets the mode of the log files that this process creates from now on. The default is 0600.
+pub fn set_log_mode(mode: u32) {
+    MODE.store(mode, Ordering::Relaxed);
+}
+
+/// Opens a log file for appending, and creates it if necessary. All users lose the access that the mode does not give them.
 pub(in crate::net) fn open_log(path: &Path) -> io::Result<File> {
     // As a reader of its own FIFO, the node can start before the collector and outlast the collector's restarts.
     #[cfg(unix)]
@@ -23,6 +34,21 @@ pub(in crate::net) fn open_log(path: &Path) -> io::Result<File> {
         && let Ok(fifo) = File::options().read(true).write(true).open(path)
     {
         return Ok(fifo);
+    }
+    if let Ok(Some(target)) = regular_target(path) {
+        let mode = MODE.load(Ordering::Relaxed);
+        let mut options = File::options();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
+        // The file usually exists. The next call reports any other error.
+        let created = options.write(true).create_new(true).open(&target);
+        // The umask must not reduce a mode that the operator has chosen.
+        #[cfg(unix)]
+        let created =
+            created.and_then(|file| file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode)));
+        drop(created);
+        limit_mode(&target, mode);
+        limit_mode(&older_log(path), mode);
     }
     open_without_waiting(path)
 }

@@ -15,6 +15,7 @@ mod log_file;
 mod no_pidfd;
 #[cfg(target_os = "linux")]
 mod pidfd;
+mod private;
 mod replace;
 mod text_file;
 #[cfg(unix)]
@@ -30,12 +31,13 @@ pub(super) use allocator::fix_mmap_threshold;
 #[cfg(feature = "cli")]
 pub use allocator::trim_heaps_periodically;
 pub use file_lock::FileLock;
-pub use log_file::older_log;
 pub(super) use log_file::{is_same_file, open_log, rotate_if_full};
+pub use log_file::{older_log, set_log_mode};
 #[cfg(not(target_os = "linux"))]
 pub use no_pidfd::Process;
 #[cfg(target_os = "linux")]
 pub use pidfd::Process;
+pub use private::{PRIVATE_MODE, create_private_directory, limit_mode, make_own_files_private, open_private};
 pub use replace::{regular_target, replace_file};
 pub use text_file::read_text;
 #[cfg(unix)]

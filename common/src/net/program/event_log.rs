@@ -11,6 +11,9 @@ use crate::health::warnings::Warning;
 use crate::net::platform::{is_same_file, open_log, stdout_without_buffer};
 use crate::{Address, EventLine, Instant, Role};
 
+/// The default of `--log-file`.
+pub(super) const DEFAULT_FILE: &str = "outputfile_{role}_{port}.txt";
+
 /// The format of the event log's lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
@@ -96,7 +99,14 @@ impl EventLog {
                         format!("cannot open log file {}: {e}; {advice}", path.display()),
                     )
                 };
-                let file = open_log(&path).map_err(named)?;
+                let file = match open_log(&path) {
+                    // A read-only or full working directory must not stop a node whose operator has asked for no file.
+                    Err(error) if pattern == DEFAULT_FILE && options.stdout => {
+                        tracing::warn!("this node logs only to stdout: {}", named(error));
+                        continue;
+                    }
+                    file => file.map_err(named)?,
+                };
                 // With `--log-file /dev/stdout`, every line would appear twice.
                 if options.stdout && is_same_file(&file, &stdout_without_buffer()?) {
                     continue;

@@ -13,7 +13,7 @@ use clap::{Args, Parser, ValueEnum};
 use humantime::DurationError;
 
 use super::arguments;
-use super::event_log::{EventLogOptions, Events, Format, PLACEHOLDERS};
+use super::event_log::{DEFAULT_FILE, EventLogOptions, Events, Format, PLACEHOLDERS};
 use super::variables::variable;
 use crate::Role;
 use crate::base::limits::LEASE_RANGE;
@@ -64,12 +64,17 @@ pub struct NodeArgs {
     #[arg(
         long,
         value_name = "PATTERN",
-        default_value = "outputfile_{role}_{port}.txt",
+        default_value = DEFAULT_FILE,
         env = "COTERIE_LOG_FILE",
         value_parser = parse_log_file
     )]
     #[arg(help_heading = "Logging")]
     pub log_file: Vec<String>,
+
+    /// Permissions of a new log file, in octal; 640 lets the group read it
+    #[arg(long, value_name = "MODE", default_value = "600", env = "COTERIE_LOG_MODE", value_parser = parse_log_mode)]
+    #[arg(help_heading = "Logging")]
+    log_mode: u32,
 
     /// Format of the event log, and of warnings and errors on stderr
     #[arg(long, value_name = "FORMAT", default_value = "text", env = "COTERIE_LOG_FORMAT")]
@@ -241,8 +246,9 @@ impl NodeArgs {
         rest.first().map(|config| SeedSource::File(config.into())).or_else(|| self.seed_source().ok())
     }
 
-    /// Returns the configuration of the event log.
+    /// Returns the configuration of the event log, and applies `--log-mode` to this process.
     pub fn event_log(&self, is_secure: bool) -> EventLogOptions {
+        crate::net::platform::set_log_mode(self.log_mode);
         EventLogOptions {
             files: self.log_file.iter().filter(|pattern| *pattern != "none").cloned().collect(),
             format: self.log_format,
@@ -250,6 +256,11 @@ impl NodeArgs {
             stdout: true,
         }
     }
+}
+
+fn parse_log_mode(text: &str) -> Result<u32, &'static str> {
+    let mode = u32::from_str_radix(text, 8).ok().filter(|mode| mode & !0o066 == 0o600);
+    mode.ok_or("expected an octal mode that lets the owner read and write, such as 600, 640 or 644")
 }
 
 /// Parses the address of a node to contact. A bare port means 127.0.0.1, and a host is spelled as in a parsed seed list.

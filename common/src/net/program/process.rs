@@ -18,9 +18,8 @@ pub const DIES_WITH: &str = "COTERIE_DIES_WITH";
 /// Announces each SIGHUP that does not stop the process.
 static RELOADS: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
-/// Reopens the log files and wakes the receivers of [`reloads`]. A program that handles SIGHUP itself must call it.
+/// Wakes the receivers of [`reloads`]. A program that handles SIGHUP itself must call it.
 pub fn reload() {
-    super::sink::reopen_files();
     RELOADS.send_replace(());
 }
 

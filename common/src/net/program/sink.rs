@@ -8,13 +8,12 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::Instant;
 use crate::health::warnings::{OUTPUT_BLOCKED, Warning};
-use crate::net::platform::{Alarm, open_log, rotate_if_full};
+use crate::net::platform::{Alarm, is_at, open_log, rotate_if_full};
 
 /// The capacity of a sink's buffer, in bytes.
 const BUFFER_BYTES_MAX: usize = 8 << 20;
@@ -40,15 +39,6 @@ const CLOSE_TIME_MAX: Duration = Duration::from_millis(500);
 /// How long `close` waits for a file, whose last line records a graceful stop. It is half of a container's default stop
 /// timeout.
 const CLOSE_FILE_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// The number of requests to reopen the log files.
-static REOPENED: AtomicU64 = AtomicU64::new(0);
-
-/// Makes every file sink reopen its file before the next write, for log rotation. Windows has no signal for this.
-#[cfg(feature = "cli")]
-pub(super) fn reopen_files() {
-    REOPENED.fetch_add(1, Ordering::Relaxed);
-}
 
 /// The destination of a sink.
 struct LineFile {
@@ -94,7 +84,7 @@ pub(super) enum Problems {
 #[derive(Debug)]
 pub(super) struct LineSink {
     name: String,
-    /// The path at which to reopen the file after log rotation, if any.
+    /// The path at which the sink opens a new file when its own was moved or deleted, as by logrotate.
     path: Option<PathBuf>,
     /// Whether `path` is a regular file, and not a FIFO or a device.
     is_on_disk: bool,
@@ -148,7 +138,8 @@ impl LineSink {
         let is_on_disk = path.is_some() && file.metadata().is_ok_and(|metadata| metadata.is_file());
         let sink = Arc::new(LineSink {
             name,
-            path,
+            // An application may change its working directory.
+            path: path.map(std::path::absolute).transpose()?,
             is_on_disk,
             state: Mutex::new(SinkState::default()),
             wake,
@@ -202,15 +193,14 @@ impl LineSink {
 
     fn run(&self, file: File, lost_line: impl Fn(u64) -> String) {
         let mut target = LineFile { file, is_torn: false };
-        let mut reopened = REOPENED.load(Ordering::Relaxed);
+        let mut has_warned = false;
         while let Some((buffer, lost)) = self.next() {
-            let previous = std::mem::replace(&mut reopened, REOPENED.load(Ordering::Relaxed));
-            if reopened != previous
-                && let Some(path) = &self.path
+            if let Some(path) = self.path.as_ref().filter(|path| !is_at(&target.file, path).unwrap_or(false))
             {
                 match open_log(path) {
-                    Ok(new_file) => target.file = new_file,
+                    Ok(new_file) => (target.file, has_warned) = (new_file, false),
                     // Keep writing to the rotated file.
+                    Err(_) if std::mem::replace(&mut has_warned, true) => {}
                     Err(error) => tracing::warn!("{}: cannot reopen the log file: {error}", self.name),
                 }
             }

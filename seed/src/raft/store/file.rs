@@ -8,6 +8,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
+use coterie_common::net::platform::{create_private_directory, make_own_files_private, open_private};
 use redb::backends::FileBackend;
 use redb::{Builder, Database, DatabaseError, StorageBackend, StorageError};
 
@@ -15,6 +16,9 @@ use super::disk_error;
 
 /// The name of the store's file in the data directory.
 pub const STORE_FILE: &str = "log.redb";
+
+/// The names of a seed's files in its data directory begin with these texts.
+const OWN_FILES: [&str; 3] = [STORE_FILE, "last-ready", "on-death"];
 
 /// How many bytes [`rewrite`] copies at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -43,13 +47,14 @@ fn damaged(cause: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, Damaged(cause.into()))
 }
 
-/// Opens the file in `directory`. Creates both if they do not exist.
+/// Opens the file in `directory`. Creates both if they do not exist. The store holds join tokens, so both become private.
 pub(super) fn open(directory: &Path) -> io::Result<Database> {
     create_directory(directory)?;
     let path = directory.join(STORE_FILE);
     if !path.exists() {
         create(directory, &path)?;
     }
+    make_own_files_private(directory, &OWN_FILES);
     let file = File::options().read(true).write(true).open(path)?;
     // redb would treat an empty file as a new database.
     if file.metadata()?.len() == 0 {
@@ -118,7 +123,8 @@ pub(super) fn open_error(error: DatabaseError) -> io::Error {
 /// written could never be opened.
 fn create(directory: &Path, path: &Path) -> io::Result<()> {
     let new = directory.join("log.redb.new");
-    match Database::create(&new) {
+    let initialize = || Database::builder().create_with_backend(FileBackend::new(open_private(&new)?));
+    match initialize() {
         Ok(database) => drop(database),
         Err(DatabaseError::DatabaseAlreadyOpen) => {
             return Err(open_error(DatabaseError::DatabaseAlreadyOpen));
@@ -126,7 +132,7 @@ fn create(directory: &Path, path: &Path) -> io::Result<()> {
         Err(error) => {
             // An earlier attempt may have left the file half written. If there is no such file, `error` is the cause.
             std::fs::remove_file(&new).map_err(|_| disk_error(error))?;
-            drop(Database::create(&new).map_err(disk_error)?);
+            drop(initialize().map_err(disk_error)?);
         }
     }
     std::fs::rename(&new, path)?;
@@ -137,7 +143,7 @@ fn create(directory: &Path, path: &Path) -> io::Result<()> {
 fn create_directory(directory: &Path) -> io::Result<()> {
     let directory = std::path::absolute(directory)?;
     let missing: Vec<&Path> = directory.ancestors().take_while(|ancestor| !ancestor.exists()).collect();
-    std::fs::create_dir_all(&directory)?;
+    create_private_directory(&directory)?;
     missing.into_iter().filter_map(Path::parent).try_for_each(sync_directory)
 }
 

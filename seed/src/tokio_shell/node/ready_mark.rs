@@ -2,11 +2,11 @@
 //!
 //! The time is the modification time of an empty file. It is never synced, and without it an outage only seems shorter.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use coterie_common::base::clock::wall;
+use coterie_common::net::platform::open_private;
 use coterie_common::{Instant, Timestamp};
 use tokio::task::{JoinHandle, spawn_blocking};
 
@@ -36,7 +36,7 @@ impl ReadyMark {
         if now >= self.next_at && is_ready() && self.writing.as_ref().is_none_or(JoinHandle::is_finished) {
             self.next_at = now + INTERVAL;
             let (path, time) = (self.path.clone(), UNIX_EPOCH + wall().since(Timestamp::default()));
-            let open = move || File::options().write(true).create(true).truncate(false).open(path);
+            let open = move || open_private(&path);
             self.writing = Some(spawn_blocking(move || drop(open().and_then(|it| it.set_modified(time)))));
         }
     }

@@ -16,6 +16,7 @@ use std::io::{self, Read};
 use std::ops::Bound;
 use std::path::Path;
 
+use coterie_common::net::platform::open_private;
 use redb::backends::{FileBackend, InMemoryBackend};
 use redb::{BackendError, Database, DatabaseError, StorageBackend, StorageError};
 
@@ -60,7 +61,7 @@ fn run_observed(directory: &Path, mut after: impl FnMut(Step) -> io::Result<()>)
             ))
         })?;
         let new = directory.join(NEW_FILE);
-        write_new_file(&new, &file, &rows, &mut after).map_err(|error| {
+        write_new_file(&new, &rows, &mut after).map_err(|error| {
             // The disk may be full. If the removal fails, the next start repeats it.
             let _ = fs::remove_file(&new);
             io::Error::other(format!("cannot write {NEW_FILE}: {error}; the store is unchanged"))
@@ -135,10 +136,9 @@ fn open_copy(mut file: &File) -> io::Result<Database> {
     verified(|builder| builder.create_with_backend(copy).map_err(as_truncated))
 }
 
-/// Writes `rows` to a file at `path` that has the permissions of `old`. Syncs the file and reads it back.
+/// Writes `rows` to a private file at `path`. Syncs the file and reads it back.
 fn write_new_file(
     path: &Path,
-    old: &File,
     rows: &Rows,
     after: &mut impl FnMut(Step) -> io::Result<()>,
 ) -> io::Result<()> {
@@ -146,8 +146,7 @@ fn write_new_file(
     if path.exists() {
         fs::remove_file(path)?;
     }
-    let file = File::options().read(true).write(true).create_new(true).open(path)?;
-    file.set_permissions(old.metadata()?.permissions())?;
+    let file = open_private(path)?;
     let database = Database::create(path).map_err(open_error)?;
     after(Step::Created)?;
     rows.write(&database).map_err(disk_error)?;

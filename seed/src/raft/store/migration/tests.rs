@@ -407,11 +407,11 @@ fn store_in_use_is_not_migrated() {
 
 #[cfg(unix)]
 #[test]
-fn new_file_keeps_the_permissions() {
+fn new_file_is_private() {
     use std::os::unix::fs::PermissionsExt;
     let archive = unpack("open");
     let path = archive.seeds[0].join(STORE_FILE);
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
     run(&archive.seeds[0]).unwrap();
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
 }
