@@ -1,4 +1,4 @@
-# A demo cluster of three seeds and six peers on a private network. The event logs are written to logs/.
+# A demo cluster of three seeds and six peers on a private network. The event logs are written to logs/, for all users to read.
 #   Start it:      docker compose up -d --build
 #   List members:  curl localhost:8080/v1/members
 #   Kill a peer:   docker kill peer3
@@ -26,11 +26,13 @@ x-seed-variables: &seed-variables
   COTERIE_HTTP: 0.0.0.0:8080
   COTERIE_CONFIG: /etc/coterie/seeds.csv
   COTERIE_LOG_FILE: /logs/outputfile_seed_{port}.txt
+  COTERIE_LOG_MODE: "644"
   COTERIE_DATA_DIR: /data
 
 x-peer: &peer
   <<: *node
-  volumes: ["./logs:/logs:z", *list]
+  # Each peer keeps its state in an anonymous volume.
+  volumes: ["/data", "./logs:/logs:z", *list]
   # A peer retries until the seeds have a leader, so it need not wait for their first health check.
   depends_on: [seed1, seed2, seed3]
   environment: &peer-variables
@@ -38,6 +40,7 @@ x-peer: &peer
     COTERIE_HTTP: 0.0.0.0:8080
     COTERIE_CONFIG: /etc/coterie/seeds.csv
     COTERIE_LOG_FILE: /logs/outputfile_peer_{port}.txt
+    COTERIE_LOG_MODE: "644"
 
 # Docker starts several processes for each check. With an interval of 1 s, they would cost far more than the nodes.
 x-health: &health

@@ -14,7 +14,7 @@ x-web: &web
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  volumes: ["./logs:/logs:z", "./docker/seeds.csv:/etc/coterie/seeds.csv:ro,z", "site:/site:ro"]
+  volumes: ["/data", "./logs:/logs:z", "./docker/seeds.csv:/etc/coterie/seeds.csv:ro,z", "site:/site:ro"]
   networks: [coterie]
   depends_on:
     site: { condition: service_completed_successfully }
@@ -24,6 +24,7 @@ x-web: &web
   environment:
     COTERIE_CONFIG: /etc/coterie/seeds.csv
     COTERIE_LOG_FILE: /logs/outputfile_peer_{port}.txt
+    COTERIE_LOG_MODE: "644"
     COTERIE_MESSAGES: "0"
     COTERIE_SERVICE: web:8000
     COTERIE_HEALTH_CHECK: http:/

@@ -128,9 +128,9 @@ pub struct IntegrationArgs {
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new(), help_heading = "Hooks")]
     on_death: Option<String>,
 
-    /// Checkpoint file for --on-death
+    /// Checkpoint file for --on-death [default: on-death in the data directory or the state directory]
     ///
-    /// Without it, the command does not run for deaths that occur while this node is down. The node also writes
+    /// From it, the node runs the command for the deaths that occurred while it was down. The node also writes
     /// FILE.time.
     #[arg(long, value_name = "FILE", env = "COTERIE_ON_DEATH_FILE", requires = "on_death")]
     #[arg(help_heading = "Hooks")]

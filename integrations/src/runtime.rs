@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use coterie_common::Role;
@@ -163,6 +163,15 @@ impl Integrations {
         on_death: Option<DeathCommand>,
     ) -> io::Result<Self> {
         Ok(Integrations { http: http.spawn()?, dns, view_hooks, on_death })
+    }
+
+    /// The name of the checkpoint of `--on-death` in a node's directory.
+    pub const CHECKPOINT_FILE: &str = "on-death";
+
+    /// Makes `file` the checkpoint of `--on-death`, unless `--on-death-file` names another.
+    pub fn set_default_checkpoint(&mut self, file: &Path) -> Result<(), Failure> {
+        let used = self.on_death.as_mut().map_or(Ok(()), |hook| hook.use_file(file.to_owned()));
+        used.map_err(|reason| Failure::usage(format!("--on-death-file {}: {reason}", file.display())))
     }
 
     /// Returns the address of `--http`, if that option is set.

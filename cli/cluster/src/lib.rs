@@ -77,8 +77,6 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     /// The settings with which the nodes start.
     pub layout: Layout,
-    /// Whether each peer starts with a `--state-dir` of its own.
-    pub has_state_dirs: bool,
 }
 
 impl Cluster {
@@ -93,7 +91,7 @@ impl Cluster {
             Node { name, record, process: None, tail }
         });
         let nodes = nodes.collect();
-        Ok(Cluster { directory, nodes, layout, has_state_dirs: false })
+        Ok(Cluster { directory, nodes, layout })
     }
 
     /// Starts every node that is not running.
@@ -130,10 +128,6 @@ impl Cluster {
         }
         if node.record.role() == Role::Peer && self.directory.token_path().exists() {
             args.extend(["--token-file".to_owned(), self.directory.token_path().display().to_string()]);
-        }
-        if node.record.role() == Role::Peer && self.has_state_dirs {
-            let path = self.directory.state_path(node.record.address);
-            args.extend(["--state-dir".to_owned(), path.display().to_string()]);
         }
         let program = self.layout.command();
         let process = Command::new(program, &node.record, self.directory.path(), &args).spawn()?;

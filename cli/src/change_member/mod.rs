@@ -30,10 +30,9 @@ pub struct DrainArgs {
     /// The member: an address, a `name` tag, or a node name from `coterie up` such as p3
     #[arg(value_name = "MEMBER", required_unless_present = "host")]
     member: Option<String>,
-    /// Drain every member at this IP address or host name instead, with its leaderships, and keep that over a reboot
+    /// Drain every member at this IP address or host name instead, with its leaderships
     ///
-    /// Only a `peer` with --registrations-file or --state-dir keeps the drain. The command names the other members on
-    /// stderr. If a member refuses, the command drains the rest and exits with status 1.
+    /// If a member refuses, the command drains the rest and exits with status 1.
     #[arg(long, value_name = "HOST", value_parser = parse_host, conflicts_with = "member", help_heading = "Change")]
     host: Option<String>,
     /// The reason that `coterie members`, the history and the web page show; at most 80 bytes
@@ -87,11 +86,7 @@ pub async fn drain(
     } else {
         MemberChange::Drain { resigns: resign || host.is_some() }
     };
-    let request = ChangeRequest {
-        reason: reason.unwrap_or_default(),
-        persists: undo || host.is_some(),
-        ..change.into()
-    };
+    let request = ChangeRequest { reason: reason.unwrap_or_default(), persists: true, ..change.into() };
     if let Some(host) = host {
         return host::drain(&seed, &host, &request, timeout).await;
     }

@@ -61,7 +61,6 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
         ..Layout::for_current_exe(usize::from(seeds), usize::from(peers))?
     };
     let mut cluster = Cluster::prepare(directory, layout)?;
-    cluster.has_state_dirs = !args.times.lease().is_zero();
     // With `--base-port`, a seed's HTTP server could otherwise be given the port of a node that starts later.
     let _reserved: Vec<_> =
         cluster.nodes.iter().filter_map(|node| ports::reserve(node.record.address)).collect();
@@ -299,7 +298,7 @@ impl Up {
         self.disrupted.insert(victim);
         let line = format!("kill -9 {} {} (pid {})", node.record.role, node.record.address, process.id());
         let (role, address) = (node.record.role(), node.record.address);
-        if role == Role::Peer && self.cluster.has_state_dirs {
+        if role == Role::Peer && !self.args.times.lease().is_zero() {
             witness::report_kill(&self.cluster, address);
         }
         self.board.mark_killed(victim);

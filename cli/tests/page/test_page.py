@@ -111,7 +111,7 @@ class PageTest(unittest.TestCase):
         """One that `up` does not know; returns its first line."""
         address = f"127.0.0.1:{reserve_port(self)}"
         command = [PROGRAM, "peer", address, "--config", self.directory / "config.csv", "--log-file", "none"]
-        command.extend([*LONG_TIMEOUTS, *arguments])
+        command.extend(["--state-dir", "none", *LONG_TIMEOUTS, *arguments])
         peer = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
         self.addCleanup(peer.stdout.close)
         self.addCleanup(peer.wait)

@@ -63,7 +63,7 @@ fn peer_reports_its_deleted_directory_and_writes_its_files_again() {
 
     fs::rename(&state, files.path().join("moved")).unwrap();
     for warning in
-        ["state directory is gone", "the registrations are not saved", "--on-death true is failing"]
+        ["state directory is gone", "the registrations are not saved", "--on-death-file is failing"]
     {
         wait_until(warning, || cluster.stderr().contains(warning));
     }

@@ -6,5 +6,8 @@ mod directories;
 mod divergence;
 mod first_epoch;
 mod force_new_cluster;
+mod kept_state;
 mod lost_storage;
+#[cfg(unix)]
+mod private_files;
 mod restore;

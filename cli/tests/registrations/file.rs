@@ -92,18 +92,16 @@ fn unusable_file_stops_the_peer_and_stays_as_it_is() {
 }
 
 #[test]
-fn only_a_persistent_drain_outlasts_a_restart_until_any_request_ends_it() {
+fn drain_outlasts_a_restart_until_any_request_ends_it() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("registrations.json");
     let mut fixture = Fixture::start(&[], &["--registrations-file", file.to_str().unwrap()]);
     register(fixture.http(), "a", &json!({"service": "web"}));
-    for (query, after) in [("", "a healthy"), ("?persist=true", "a healthy draining")] {
-        expect(fixture.http(), &format!("PUT /v1/drain{query}"), "", 204, "");
-        assert_eq!(fixture.cluster.stop(PEER), Some(0));
-        fixture.wait_for(&[]);
-        fixture.start_peer();
-        fixture.wait_for(&[after]);
-    }
+    expect(fixture.http(), "PUT /v1/drain", "", 204, "");
+    assert_eq!(fixture.cluster.stop(PEER), Some(0));
+    fixture.wait_for(&[]);
+    fixture.start_peer();
+    fixture.wait_for(&["a healthy draining"]);
     let (peer, list) = (fixture.cluster.address(PEER).to_string(), seed_list_path(fixture.cluster.path()));
     wait_for_success(&["drain", &peer, "--undo", "--config", list.to_str().unwrap()]);
     wait_until("the first format", || {
@@ -112,7 +110,7 @@ fn only_a_persistent_drain_outlasts_a_restart_until_any_request_ends_it() {
 }
 
 #[test]
-fn persistent_drain_that_resigns_wins_no_election_after_a_restart() {
+fn drain_that_resigns_wins_no_election_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("registrations.json");
     let mut fixture =
@@ -120,8 +118,8 @@ fn persistent_drain_that_resigns_wins_no_election_after_a_restart() {
     let has_format =
         |it| fs::read_to_string(&file).unwrap().contains(&format!(r#""coterie_registrations": {it}"#));
     fixture.cluster.wait_for_all("LEADING", &[PEER]);
-    for (query, format) in [("", 2), ("&resign=true", 3), ("", 3)] {
-        expect(fixture.http(), &format!("PUT /v1/drain?persist=true{query}"), "", 204, "");
+    for (query, format) in [("", 2), ("?resign=true", 3), ("", 3)] {
+        expect(fixture.http(), &format!("PUT /v1/drain{query}"), "", 204, "");
         assert!(has_format(format));
     }
     fixture.cluster.wait_for_all("LEADERSHIP_ENDED", &[PEER]);
@@ -135,11 +133,6 @@ fn persistent_drain_that_resigns_wins_no_election_after_a_restart() {
     let mut events = fixture.cluster.seen[mark..].iter().map(|(_, event)| event.event.as_str());
     assert_eq!(events.find(|it| ["CHANGE_REQUEST", "LEADING"].contains(it)), Some("CHANGE_REQUEST"));
     assert!(has_format(1));
-}
-
-#[test]
-fn persistent_drain_needs_a_file() {
-    expect(Fixture::start(&[], &[]).http(), "PUT /v1/drain?persist=true", "", 409, "--registrations-file");
 }
 
 #[test]

@@ -15,9 +15,9 @@ fn host_leaves_service_with_its_work_and_stays_out_after_a_reboot() {
     let mut cluster = TestCluster::form_secure_with(1, 0, &["--http", "0", "--failure-timeout", "4s"]);
     let work = ["--campaign=cron", "--shard-group=jobs:6", "--service=web:80"];
     cluster.cluster.layout.peer_args.extend(work.map(str::to_owned));
+    cluster.cluster.layout.peer_args.push("--state-dir=none".to_owned());
     let plain = cluster.add_peer();
-    let file = cluster.path().join("registrations.json");
-    cluster.cluster.layout.peer_args.push(format!("--registrations-file={}", file.display()));
+    cluster.cluster.layout.peer_args.pop();
     let lasting = cluster.add_peer();
     let other_ip = unique_ip();
     let other = format!("{other_ip}:{}", free_base_port(other_ip, 1).unwrap());

@@ -65,7 +65,7 @@ class Cluster(contextlib.ExitStack):
         self._node("seed", port, "--data-dir", f"{self._directory}/{port}")
 
     def peer(self) -> subprocess.Popen[bytes]:
-        return self._node("peer", self._reserve_port(), "--messages", "0")
+        return self._node("peer", self._reserve_port(), "--messages", "0", "--state-dir", "none")
 
     def python(self, mode: str) -> subprocess.Popen[bytes]:
         return self._start(sys.executable, "-c", MEMBER, self.seeds, mode)

@@ -1,7 +1,7 @@
 //! The `--on-death` hook, which runs a command for each death, typically to fence the dead member.
 //!
-//! The hook reads deaths from the seeds' history, so a slow or disconnected node misses none. With a checkpoint file,
-//! it also misses none across a restart.
+//! The hook reads deaths from the seeds' history, so a slow or disconnected node misses none. A checkpoint file
+//! covers a restart. If the node cannot write that file, it reports that and continues to run the command.
 //!
 //! Delivery is at least once: a repeated death has the same cluster, epoch and incarnation. A failed command is
 //! retried, and later deaths wait.
@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use coterie_common::net::Authenticator;
 use coterie_common::net::departures::Departures;
+use coterie_common::net::platform::{PRIVATE_MODE, limit_mode};
 use coterie_common::net::storage_watch::STORAGE_CHECK_INTERVAL;
 use coterie_common::wire::message::ClusterId;
-use coterie_common::{Ended, Epoch, MemberId, Tags};
+use coterie_common::{Backoff, Ended, Epoch, MemberId, Tags};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -33,6 +34,9 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 /// The pause before a retry. The value is an estimate.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// The longest pause before another write of a checkpoint that has failed.
+const SAVE_RETRY_MAX: Duration = Duration::from_secs(30);
+
 /// The number of requests for a death's evidence before it counts as forgotten. The queried seed may be lagging.
 const EVIDENCE_TRIES: u32 = 5;
 
@@ -44,6 +48,8 @@ pub(crate) struct DeathCommand {
     file: Option<PathBuf>,
     /// The position up to which all deaths are handled.
     done: Option<Checkpoint>,
+    /// The result of the last write of the file.
+    saved: Result<(), String>,
     /// The node has seen that no member died between `done` and this epoch.
     quiet_through: Epoch,
     /// The first epoch that this node saw. Without a checkpoint, the hook starts after it.
@@ -53,8 +59,25 @@ pub(crate) struct DeathCommand {
 impl DeathCommand {
     /// Creates the hook and loads its checkpoint from `file`. A file that exists but cannot be read is an error.
     pub(crate) fn new(command: String, file: Option<PathBuf>) -> Result<Self, String> {
-        let done = file.as_deref().map(Checkpoint::read).transpose()?.flatten();
-        Ok(DeathCommand { command, file, done, quiet_through: Epoch(0), first: None })
+        let mut hook = DeathCommand {
+            command,
+            file: None,
+            done: None,
+            saved: Ok(()),
+            quiet_through: Epoch(0),
+            first: None,
+        };
+        file.map_or(Ok(()), |file| hook.use_file(file)).map(|()| hook)
+    }
+
+    /// Loads the checkpoint from `file` and keeps it there, unless the hook has a file already.
+    pub(crate) fn use_file(&mut self, file: PathBuf) -> Result<(), String> {
+        if self.file.is_none() {
+            self.done = Checkpoint::read(&file)?;
+            limit_mode(&file, PRIVATE_MODE);
+            self.file = Some(file);
+        }
+        Ok(())
     }
 
     /// Runs the command for each death, until the sender of `known` is dropped.
@@ -66,7 +89,7 @@ impl DeathCommand {
         health: Arc<HookHealth>,
     ) {
         let hook = Hook::new("--on-death", &self.command);
-        let mut seen = None;
+        let (mut seen, mut save_retries) = (None, Backoff::new(RETRY_AFTER, SAVE_RETRY_MAX));
         loop {
             let latest = known.borrow_and_update().without_saved();
             // Fencing must not wait for the members to rejoin.
@@ -80,8 +103,8 @@ impl DeathCommand {
             } else {
                 self.handle_deaths(SeedClient { auth: &auth, node: &*node }, epoch, &health.commands).await
             };
-            let result =
-                result.and_then(|()| self.lost_checkpoint().map_or(Ok(()), |done| self.rewrite(done)));
+            self.repair_file();
+            health.record(&Hook::new("--on-death-file", ""), &self.saved);
             let result = result.map_err(|reason| format!("{reason}; later deaths stay queued"));
             // A removed peer whose token has expired may not read until it has rejoined. That is no failure of the hook.
             let is_removed = node.member_address().is_some_and(|own| latest.view().at(own).is_none());
@@ -92,7 +115,7 @@ impl DeathCommand {
                 seen = Some(latest.cursor());
                 tokio::select! {
                     changed = known.changed() => if changed.is_err() { return },
-                    () = self.until_checkpoint_is_lost() => {}
+                    () = self.until_repair_is_due(&mut save_retries) => {}
                 }
             } else if known.has_changed().is_err() {
                 return;
@@ -118,7 +141,7 @@ impl DeathCommand {
         if record.epoch() < epoch {
             return Err(format!("the queried seed has not reached epoch {epoch}"));
         }
-        let before = self.resume_in(&record, epoch)?;
+        let before = self.resume_in(&record, epoch);
         if record.has_gap_after(before.max(self.quiet_through)) {
             tracing::warn!(
                 "--on-death: deaths after epoch {before} may be skipped, because the seeds' history no longer \
@@ -134,7 +157,7 @@ impl DeathCommand {
             }
             // Write the checkpoint only after the whole epoch, because an epoch may contain several deaths.
             if !deaths.is_empty() {
-                self.write(Checkpoint::at(&record, past.epoch))?;
+                self.write(Checkpoint::at(&record, past.epoch));
             }
         }
         // Advance in memory only. An epoch without deaths does not need a disk write.
@@ -144,9 +167,9 @@ impl DeathCommand {
 
     /// Returns the epoch of `record` up to which all deaths are handled. Moves the checkpoint if it belongs to another
     /// cluster or to a history that a restore has discarded.
-    fn resume_in(&mut self, record: &Departures, view_epoch: Epoch) -> Result<Epoch, String> {
+    fn resume_in(&mut self, record: &Departures, view_epoch: Epoch) -> Epoch {
         let before = match self.done {
-            Some(done) if done.cluster == record.cluster && done.is_in(record) => return Ok(done.epoch),
+            Some(done) if done.cluster == record.cluster && done.is_in(record) => return done.epoch,
             Some(done) if done.cluster == record.cluster => {
                 let fork = done.fork_in(record).unwrap_or(view_epoch);
                 tracing::warn!(
@@ -159,32 +182,38 @@ impl DeathCommand {
             _ => self.first.unwrap_or(view_epoch).min(view_epoch),
         };
         self.quiet_through = before;
-        self.write(Checkpoint::at(record, before))?;
-        Ok(before)
+        self.write(Checkpoint::at(record, before));
+        before
     }
 
-    /// Returns the checkpoint if its file is gone. A restarted node would then skip the deaths of its downtime.
-    fn lost_checkpoint(&self) -> Option<Checkpoint> {
-        self.done.filter(|_| self.file.as_ref().is_some_and(|file| !file.exists()))
+    /// Whether the checkpoint's file is gone. A restarted node would then skip the deaths of its downtime.
+    fn is_file_lost(&self) -> bool {
+        self.done.is_some() && self.file.as_ref().is_some_and(|file| !file.exists())
     }
 
-    async fn until_checkpoint_is_lost(&self) {
-        while self.lost_checkpoint().is_none() {
+    async fn until_repair_is_due(&self, retries: &mut Backoff) {
+        if self.saved.is_err() {
+            return sleep(retries.next_delay()).await;
+        }
+        retries.reset();
+        while !self.is_file_lost() {
             sleep(STORAGE_CHECK_INTERVAL).await;
         }
     }
 
-    fn rewrite(&mut self, done: Checkpoint) -> Result<(), String> {
-        self.write(done)
-            .inspect(|()| tracing::warn!("--on-death-file was gone, so this node has written it again"))
+    /// Writes the file again if it is gone, or if the last write has failed.
+    fn repair_file(&mut self) {
+        let is_lost = self.is_file_lost();
+        let Some(done) = self.done.filter(|_| is_lost || self.saved.is_err()) else { return };
+        self.write(done);
+        if is_lost && self.saved.is_ok() {
+            tracing::warn!("--on-death-file was gone, so this node has written it again");
+        }
     }
 
-    fn write(&mut self, done: Checkpoint) -> Result<(), String> {
-        if let Some(file) = &self.file {
-            done.write(file)?;
-        }
+    fn write(&mut self, done: Checkpoint) {
+        self.saved = self.file.as_ref().map_or(Ok(()), |file| done.write(file));
         self.done = Some(done);
-        Ok(())
     }
 }
 

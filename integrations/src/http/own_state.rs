@@ -35,19 +35,17 @@ pub(crate) struct DrainQuery {
     #[serde(default)]
     resign: bool,
     #[serde(default)]
-    persist: bool,
-    #[serde(default)]
     reason: String,
 }
 
 /// Start maintenance mode
 ///
-/// The peer stays a member, but clients no longer choose its services. The response follows the commit.
+/// The peer stays a member, but clients no longer choose its services. The mode outlasts a restart. The response
+/// follows the commit.
 #[utoipa::path(
     put,
     path = "/v1/drain",
     params(("resign" = Option<bool>, Query, description = "If `true`, the peer also gives up its leaderships, and wins no others until the mode ends"),
-        ("persist" = Option<bool>, Query, description = "If `true`, the mode outlasts a restart. It needs `--registrations-file` or `--state-dir`"),
         ("reason" = Option<String>, Query, description = "The reason that the commands and the page show. The first 80 bytes count")),
     responses((status = 204, description = "The peer is draining"), Problem)
 )]
@@ -56,19 +54,14 @@ pub(crate) async fn drain(
     requester: Requester,
     query: Result<Query<DrainQuery>, QueryRejection>,
 ) -> Result<StatusCode, Problem> {
-    let DrainQuery { resign, persist, mut reason } = query?.0;
+    let DrainQuery { resign, mut reason } = query?.0;
     reason.truncate(reason.floor_char_boundary(OPERATOR_REASON_BYTES_MAX));
     let requester = Requester(DrainCause::claim(&requester.0, &reason));
-    let store = shared.node.registrations().filter(|_| persist);
-    if store.as_ref().is_some_and(|store| !store.has_file()) {
-        let detail = "persist=true needs a peer with --registrations-file or --state-dir";
-        return Err(Problem(StatusCode::CONFLICT, detail.to_owned()));
-    }
     // The drain continues if the client disconnects, so it must be saved then too.
     let task = tokio::spawn(async move {
         let committed = commit(&shared, MemberChange::Drain { resigns: resign }, requester).await;
         // Without a quorum, the peer keeps trying. If the seeds have refused the drain, the store forgets it again.
-        if let Some(store) = store {
+        if let Some(store) = shared.node.registrations() {
             store.set_node_drain(Some(reason), resign).await?;
         }
         committed

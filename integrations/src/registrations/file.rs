@@ -1,14 +1,16 @@
-//! The file of `--registrations-file`.
+//! The file in which a peer keeps its registrations and its drain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::fs::{File, TryLockError};
+use std::fs::TryLockError;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use coterie_common::net::Failure;
-use coterie_common::net::platform::{FileLock, Readers, read_text, regular_target, replace_file};
+use coterie_common::net::platform::{
+    FileLock, PRIVATE_MODE, Readers, limit_mode, open_private, read_text, regular_target, replace_file,
+};
 use coterie_common::{ConsulFields, Feature, Health, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -83,7 +85,7 @@ impl Content {
     }
 }
 
-/// The checks and the persistent drain of the whole node.
+/// The checks and the drain of the whole node.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct SavedNode {
@@ -145,8 +147,8 @@ pub struct RegistrationsFile {
     instances: Vec<SavedInstance>,
     /// The text that this process last read or wrote.
     known: Mutex<String>,
-    /// Each write replaces the file itself, so the lock is on `FILE.lock`.
-    _lock: FileLock,
+    /// Each write replaces the file itself, so the lock is on `FILE.lock`. It is `None` if the peer only reads the file.
+    lock: Option<FileLock>,
 }
 
 impl RegistrationsFile {
@@ -158,10 +160,26 @@ impl RegistrationsFile {
             // Reading first leaves no lock file beside another program's file.
             read(path)?;
             let lock = lock(&target)?;
+            limit_mode(&target, PRIVATE_MODE);
             let (text, instances) = read(path)?;
-            Ok(RegistrationsFile { path: path.to_owned(), instances, known: Mutex::new(text), _lock: lock })
+            Ok(RegistrationsFile {
+                path: path.to_owned(),
+                instances,
+                known: Mutex::new(text),
+                lock: Some(lock),
+            })
         };
         open().map_err(|problem: String| Failure::usage(describe(path, problem)))
+    }
+
+    /// Reads a file in a directory that the peer cannot write.
+    pub fn read_only(path: &Path) -> Result<Self, Failure> {
+        let (text, instances) = read(path).map_err(|problem| Failure::usage(describe(path, problem)))?;
+        Ok(RegistrationsFile { path: path.to_owned(), instances, known: Mutex::new(text), lock: None })
+    }
+
+    pub(super) fn is_writable(&self) -> bool {
+        self.lock.is_some()
     }
 
     /// Makes the TTL checks start without their saved reports.
@@ -233,8 +251,7 @@ fn describe(path: &Path, problem: impl Display) -> String {
 
 fn lock(target: &Path) -> Result<FileLock, String> {
     let path = target.with_added_extension("lock");
-    let opened = File::options().create(true).append(true).open(&path);
-    let file = opened.map_err(|error| {
+    let file = open_private(&path).map_err(|error| {
         format!("cannot create {}: {error}; the directory must exist and be writable", path.display())
     })?;
     match FileLock::take(file) {

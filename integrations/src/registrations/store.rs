@@ -33,8 +33,10 @@ pub(super) struct Shared {
     table: Mutex<Table>,
     /// Announces each change of the table.
     changes: watch::Sender<()>,
-    /// `None` without a file.
+    /// `None` without a file that the peer can write.
     pub(super) saved: Option<watch::Sender<SaveProgress>>,
+    /// Whether a file that the peer cannot write has a drain.
+    has_read_only_drain: bool,
     /// Asks for a read of the directory, which answers with its error. It is unset without a directory.
     pub(super) reloads: OnceLock<mpsc::Sender<oneshot::Sender<Option<String>>>>,
     /// Whether the directory keeps degraded instances out of this peer's DNS answers.
@@ -70,7 +72,8 @@ impl Registrations {
         if is_outdated {
             table.revision += 1;
         }
-        let saved = file.is_some().then(|| watch::Sender::new(progress));
+        let saved = file.filter(|it| it.is_writable()).map(|_| watch::Sender::new(progress));
+        let has_read_only_drain = saved.is_none() && table.node_drain().is_some();
         let changes = watch::Sender::new(());
         Ok(Registrations(Arc::new(Shared {
             host,
@@ -78,6 +81,7 @@ impl Registrations {
             table: Mutex::new(table),
             changes,
             saved,
+            has_read_only_drain,
             reloads: OnceLock::new(),
             only_passing: Arc::default(),
         })))
@@ -213,15 +217,10 @@ impl Registrations {
 
     /// Saves an operator's drain in the file, or its end if `reason` is `None`. The error says why it is not saved.
     pub async fn save_drain(&self, reason: Option<String>, resigns: bool) -> Result<(), String> {
-        if reason.is_some() && !self.has_file() {
-            return Err("the peer runs without --registrations-file or --state-dir".to_owned());
+        if self.0.saved.is_none() && reason.is_some() != self.0.has_read_only_drain {
+            return Err("the peer has no state directory that it can write".to_owned());
         }
         self.set_node_drain(reason, resigns).await.map_err(|error| error.to_string())
-    }
-
-    /// Returns whether the peer has a registrations file.
-    pub(crate) fn has_file(&self) -> bool {
-        self.0.saved.is_some()
     }
 
     /// Records a report for a TTL check. It succeeds without a quorum too.
@@ -265,7 +264,7 @@ impl Registrations {
         let error = match timeout(WAIT_TIME_MAX, saved.wait_for(|saved| saved.revision >= revision)).await {
             Ok(Ok(saved)) => saved.error.clone(),
             Ok(Err(_)) | Err(_) => {
-                Some(format!("--registrations-file was not written within {WAIT_TIME_MAX:?}"))
+                Some(format!("the registrations file was not written within {WAIT_TIME_MAX:?}"))
             }
         };
         match (decided, error) {

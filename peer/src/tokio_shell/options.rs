@@ -94,11 +94,11 @@ pub struct PeerArgs {
     #[arg(long, value_name = "PATH", env = "COTERIE_SOCKET", help_heading = "HTTP")]
     socket: Option<PathBuf>,
 
-    /// Keep what this peer needs over a restart in this directory, which it creates and locks
+    /// Directory that keeps this peer's state over a restart, or `none` [default: data/peer_IP_PORT]
     ///
-    /// A peer that starts on it replaces its crashed predecessor without waiting for that peer's lease. The directory also
-    /// holds the last view and catalog, which the peer serves if no quorum answers, and the registrations, unless
-    /// --registrations-file is given. Each peer needs its own, on a local file system.
+    /// It holds the registrations, a drain, the checkpoint of --on-death and the last view. A peer that starts on it
+    /// replaces its crashed predecessor without waiting for that peer's lease. Each peer needs its own, on a local file
+    /// system.
     #[arg(long, value_name = "DIR", env = "COTERIE_STATE_DIR", help_heading = "Membership")]
     state_dir: Option<PathBuf>,
 
@@ -230,14 +230,14 @@ impl PeerArgs {
         let (place, list) = self.node.place(Role::Peer)?;
         let auth = Authenticator::for_seeds(&list.seeds)?;
         let services_directory = self.registrations.read_directory()?;
-        let state_dir = match &self.state_dir {
-            Some(path) => Some(StateDir::open(path).await?),
-            None => None,
-        };
-        let view_file = state_dir.as_ref().map(|it| it.view_file(&list.seeds));
-        let default_file = state_dir.as_ref().map(StateDir::registrations_file);
-        let registrations_file = self.registrations.open(default_file.as_deref(), wrapper.is_some())?;
-        let integrations = self.integrations.with_socket(self.socket).prepare(&auth, self.node.insecure)?;
+        let state_dir = StateDir::choose(self.state_dir.as_deref(), &place).await?;
+        let view_file = state_dir.as_ref().and_then(|it| it.view_file(&list.seeds));
+        let registrations_file = self.registrations.open(state_dir.as_ref(), wrapper.is_some())?;
+        let mut integrations =
+            self.integrations.with_socket(self.socket).prepare(&auth, self.node.insecure)?;
+        if let Some(file) = state_dir.as_ref().and_then(StateDir::checkpoint_file) {
+            integrations.set_default_checkpoint(&file)?;
+        }
         let startup = self.member.begin_startup();
         let preparing = self.member.prepare(&self.node, &place, list, auth.clone(), &startup);
         let mut stopped = std::pin::pin!(stop_signal());
@@ -268,11 +268,14 @@ impl PeerArgs {
         if let Some((saved, _)) = &saved {
             handle.resume_from(saved.clone()).await;
         }
-        let mut saving = None;
-        if let Some((state_dir, view_file)) = state_dir.as_ref().zip(view_file) {
+        if let Some(state_dir) = &state_dir {
             state_dir.serve(&handle).await;
-            saving = Some(view_file.keep(handle.clone()).await);
         }
+        let state_dir = state_dir.filter(StateDir::is_writable);
+        let saving = match view_file.filter(|_| state_dir.is_some()) {
+            Some(view_file) => Some(view_file.keep(handle.clone()).await),
+            None => None,
+        };
         handle.set_change_policy(self.changes.policy(auth.is_secure())).await;
         handle.set_stop_timeout(self.wrap.stop_timeout);
         let mut checks = plan.start(&handle)?;

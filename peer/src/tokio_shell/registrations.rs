@@ -1,7 +1,7 @@
 //! Connects the store of HTTP registrations to the running peer.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
@@ -15,12 +15,13 @@ use coterie_integrations::{
 };
 
 use super::node::{DrainStore, Handle, Saving};
+use super::state_dir::StateDir;
 
 /// Command-line options for the instances that programs register over HTTP or that files define.
 #[derive(Args, Clone, Debug)]
 pub(super) struct RegistrationArgs {
-    /// Keep the instances that programs register over HTTP in this file, so that they survive a restart
-    /// [default: registrations.json in --state-dir]
+    /// File that keeps the registered instances and a drain over a restart
+    /// [default: registrations.json in the state directory]
     ///
     /// After a restart, an instance with checks is unhealthy until they pass, but a report to --consul lasts for its TTL.
     /// A new file gets mode 0600, because the headers of a check may hold secrets. The peer
@@ -45,11 +46,14 @@ impl RegistrationArgs {
     /// Reads and locks the file, if there is one. If the peer `has_command`, the saved reports came from an earlier run of it.
     pub(super) fn open(
         &self,
-        default: Option<&Path>,
+        state_dir: Option<&StateDir>,
         has_command: bool,
     ) -> Result<Option<RegistrationsFile>, Failure> {
-        let mut file =
-            self.registrations_file.as_deref().or(default).map(RegistrationsFile::open).transpose()?;
+        let mut file = match (&self.registrations_file, state_dir) {
+            (Some(path), _) => Some(RegistrationsFile::open(path)?),
+            (None, Some(state_dir)) => state_dir.registrations_file()?,
+            (None, None) => None,
+        };
         file.iter_mut().filter(|_| has_command).for_each(RegistrationsFile::discard_reports);
         Ok(file)
     }
@@ -112,7 +116,7 @@ impl InstanceHost for PeerHost {
     fn start_draining(&self, reason: &str, resigns: bool) -> Result<(), ServiceError> {
         self.0.services().update_with_notes(|own, notes| {
             own.is_draining = true;
-            let claim = DrainCause::claim("the registrations file has kept the drain over a restart", reason);
+            let claim = DrainCause::claim("the peer has kept the drain over a restart", reason);
             notes.claims.set(Claims::MEMBER, &claim);
         })?;
         if resigns {

@@ -23,7 +23,7 @@ use coterie_common::net::startup::Startup;
 use coterie_common::net::task::until_stopped;
 use coterie_common::net::{Authenticator, Identity, check, tcp};
 use coterie_common::{Address, Epoch, Role, Version, Wire, majority};
-use coterie_integrations::{IntegrationArgs, SeedTopics};
+use coterie_integrations::{IntegrationArgs, Integrations, SeedTopics};
 
 use super::api::SeedApi;
 use super::config::{ChangesFrom, Options};
@@ -248,7 +248,7 @@ impl SeedArgs {
             () = &mut stopped => return Ok(()),
             checked = requested.check_confinement() => checked?,
         }
-        let integrations = self.integrations.prepare(&auth, self.node.insecure)?;
+        let mut integrations = self.integrations.prepare(&auth, self.node.insecure)?;
         let startup = Startup::begin(None);
         let preparing = async {
             let (listeners, mut options) = self.prepare(&place, &requested, list, &auth, &startup).await?;
@@ -268,6 +268,7 @@ impl SeedArgs {
             () = &mut stopped => return Ok(()),
             prepared = integrations.serve_while_starting(startup.cause(), preparing) => prepared?,
         };
+        integrations.set_default_checkpoint(&options.data.join(Integrations::CHECKPOINT_FILE))?;
         let local = tcp::local_dial_address(listeners[0].local_addr()?);
         let max_version = options.max_version;
         let (handle, running) = spawn_node(store, listeners, options)?;

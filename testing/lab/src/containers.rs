@@ -104,12 +104,12 @@ impl Containers {
                 &self.plan.seed_args
             }
             Role::Peer => {
-                args.extend([&self.image[..], "peer", "auto", &port]);
+                args.extend([&self.image[..], "peer", "auto", &port, "--state-dir", "none"]);
                 &self.plan.peer_args
             }
         };
         args.extend(["--config", "/etc/coterie/seeds.csv"]);
-        args.extend(["--log-file", "/logs/outputfile_{role}_{port}.txt"]);
+        args.extend(["--log-file", "/logs/outputfile_{role}_{port}.txt", "--log-mode", "644"]);
         args.extend(extra.iter().map(String::as_str));
         run("docker", &args)?;
         self.created[index] = true;

@@ -365,7 +365,7 @@ kinds! {
         key: "a saved registration conflicts with --services-dir",
         nodes: Nodes::Peers,
         detail: Detail::Private,
-        meaning: "The peer has not restored the named registration from `--registrations-file`, because it \
+        meaning: "The peer has not restored the named registration from its registrations file, because it \
                   conflicts with a [definition](../integrate/service-files.md).",
         remedy: "Change or remove that definition. The peer then restores the registration.",
     }
@@ -374,7 +374,7 @@ kinds! {
         key: "the registrations are not saved",
         nodes: Nodes::Peers,
         detail: Detail::Private,
-        meaning: "The peer cannot write `--registrations-file`, a write has stalled, or the file was damaged. \
+        meaning: "The peer cannot write its registrations file, a write has stalled, or the file was damaged. \
                   A restart would lose the latest changes.",
         remedy: "Free disk space, create the file's directory again, or repair or remove the file. The peer \
                  retries every second.",
@@ -384,11 +384,21 @@ kinds! {
         key: "this peer's state directory is gone",
         nodes: Nodes::Peers,
         detail: Detail::Private,
-        meaning: "`--state-dir` or its lock file was deleted, moved or replaced. After a crash, the next peer \
+        meaning: "The state directory or its lock file was deleted, moved or replaced. After a crash, the next peer \
                   would wait for this one's lease.",
         remedy: "Create the directory again, as the peer's user. If the peer has registrations, wait until it \
                  has saved them there. Then restart the peer while the seeds have a quorum, which ends this warning.",
         is_urgent: true,
+    }
+
+    STATE_DIR_UNWRITABLE {
+        key: "this peer cannot write its state directory",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The [state directory](processes.md#the-state-directory) was read-only or full when the peer started. \
+                  The peer uses what is there, and a restart loses every later change.",
+        remedy: "Repair the directory or name another with `--state-dir`, and restart the peer. Use \
+                 `--state-dir none` for a peer that needs no state.",
     }
 
     PROGRAMS_REFUSED {

@@ -133,8 +133,9 @@ impl Node {
             let result = handle.commit_change(request.change.clone(), &requester, claim).await;
             // Without a quorum, the peer keeps trying.
             let is_kept = result.as_ref().err().is_none_or(|it| it.reason == RejectReason::NoQuorum);
-            let not_saved = if is_kept && request.persists { save(store, request).await.err() } else { None };
-            answer(result, not_saved);
+            let expects_note = request.persists;
+            let not_saved = if is_kept { save(store, request).await.err() } else { None };
+            answer(result, not_saved.filter(|_| expects_note));
         });
     }
 
@@ -191,7 +192,7 @@ async fn save(store: Option<Arc<dyn DrainStore>>, request: ChangeRequest) -> Res
         (change, Some(store)) => {
             store.save(Some(request.reason), change == MemberChange::Drain { resigns: true }).await
         }
-        (_, None) => Err("only a `peer` with --registrations-file or --state-dir keeps a drain".to_owned()),
+        (_, None) => Err("only a `peer` keeps a drain".to_owned()),
     }
 }
 

@@ -1,24 +1,28 @@
-//! The directory of `--state-dir`, in which a peer leaves its exit statement and its view for its successor.
+//! The state directory, in which a peer leaves its exit statement, its view and its other state for its successor.
 //!
 //! A peer holds an exclusive lock on `peer.lock` until its process ends. A successor that gets this lock therefore knows
 //! that the peer has ended. It reports that as soon as no client of that peer can still be working.
 
 mod kernel;
+mod place;
 pub(super) mod record;
 pub(super) mod view_file;
 
 use std::collections::BTreeMap;
-use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
-use std::io::{self, Read, Seek, Write};
+use std::fs::{File, TryLockError};
+use std::io::{self, ErrorKind, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use coterie_common::health::warnings::STATE_DIR_LOST;
+use coterie_common::health::warnings::{STATE_DIR_LOST, STATE_DIR_UNWRITABLE};
 use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::Failure;
+use coterie_common::net::options::HostPort;
+use coterie_common::net::platform::{create_private_directory, make_own_files_private, open_private};
 use coterie_common::net::storage_watch::StorageWatch;
 use coterie_common::wire::message::{ExitReport, ExitStatement, Witness};
+use coterie_integrations::{Integrations, RegistrationsFile};
 use coterie_supervision::child::is_gone;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -33,6 +37,13 @@ const COMMAND_LOCK_FILE: &str = "command.lock";
 const REGISTRATIONS_FILE: &str = "registrations.json";
 const VIEW_FILE: &str = "view.bin";
 
+/// The names of a peer's files begin with these texts.
+const OWN_FILES: [&str; 5] =
+    [LOCK_FILE, COMMAND_LOCK_FILE, REGISTRATIONS_FILE, VIEW_FILE, Integrations::CHECKPOINT_FILE];
+
+/// The directory in which peers and seeds have their default directories.
+const DEFAULT_PARENT: &str = "data";
+
 /// How long a starting peer waits for a killed predecessor to end, and then for its command.
 const ENDING_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -46,7 +57,9 @@ pub(super) struct StateDir(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     path: PathBuf,
-    /// The lock file, or `None` if its lock proves nothing. A thread holds this mutex while it writes.
+    /// Why the peer cannot write to the directory. It then only reads what is there.
+    unwritable: Option<String>,
+    /// The lock file, or `None` if it is read-only or its lock proves nothing. A thread holds this mutex while it writes.
     file: Option<Mutex<File>>,
     state: Mutex<State>,
     /// The watch of the lock file, until the peer runs.
@@ -79,34 +92,38 @@ async fn wait_for<T>(mut condition: impl FnMut() -> Option<T>) -> Option<T> {
     timeout(ENDING_TIME_MAX, found).await.ok()
 }
 
-/// Opens a file that only this user can read, and creates it if necessary.
-fn open_private(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options.read(true).write(true).create(true).truncate(false).open(path)
+/// Creates the directory and its lock files, unless they exist. Returns the file `LOCK_FILE`.
+fn create(path: &Path) -> io::Result<File> {
+    create_private_directory(path)?;
+    let file = open_private(&path.join(LOCK_FILE))?;
+    open_private(&path.join(REGISTRATIONS_FILE).with_added_extension("lock"))?;
+    make_own_files_private(path, &OWN_FILES);
+    Ok(file)
 }
 
-/// Creates and locks the directory. Returns the lock file and its text.
-async fn lock_directory(path: &Path) -> Result<(File, String), String> {
-    let mut builder = DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(path).map_err(|error| format!("cannot create the directory: {error}"))?;
+/// Whether `error` comes from a directory that is read-only or full.
+fn is_unwritable(error: &io::Error) -> bool {
+    use ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+
+    [PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull].contains(&error.kind())
+}
+
+/// Locks a directory's `file`, and returns its text. Returns `None` if another peer holds the lock.
+async fn lock_directory(file: &File) -> Result<Option<String>, String> {
     let unusable = |error: io::Error| format!("cannot use {LOCK_FILE}: {error}");
-    let file = open_private(&path.join(LOCK_FILE)).map_err(unusable)?;
     let locked = wait_for(|| match file.try_lock() {
         Err(TryLockError::WouldBlock) => None,
         result => Some(result.map_err(io::Error::from)),
     });
-    locked.await.ok_or("another peer uses this directory; give each peer its own")?.map_err(unusable)?;
+    let Some(locked) = locked.await else { return Ok(None) };
+    locked.map_err(unusable)?;
     let mut bytes = Vec::new();
-    (&file).take(8 << 10).read_to_end(&mut bytes).map_err(unusable)?;
+    file.take(8 << 10).read_to_end(&mut bytes).map_err(unusable)?;
     // A power failure can leave zeros.
     if !bytes.starts_with(HEADER.as_bytes()) && bytes.iter().any(|byte| *byte != 0) {
         return Err(format!("will not overwrite {LOCK_FILE}, because Coterie did not write it"));
     }
-    Ok((file, String::from_utf8_lossy_owned(bytes)))
+    Ok(Some(String::from_utf8_lossy_owned(bytes)))
 }
 
 /// Returns the exits in the record of a predecessor that has held the lock `own`, if that proves them.
@@ -130,7 +147,8 @@ async fn proved_exits(path: &Path, text: &str, own: &str) -> Vec<(Duration, Exit
 
 /// Returns the exit statement of the peer that has just ended on the directory at `path`, if no client of it can be working.
 pub async fn statement_of_ended_peer(path: &Path) -> Option<ExitStatement> {
-    let (file, text) = lock_directory(path).await.ok()?;
+    let file = File::open(path.join(LOCK_FILE)).ok()?;
+    let text = lock_directory(&file).await.ok()??;
     let (wait, statement) = proved_exits(path, &text, &name_lock(&file).ok()?).await.pop()?;
     // A child that is being started may share the lock, so closing is not enough.
     let _ = file.unlock();
@@ -138,47 +156,96 @@ pub async fn statement_of_ended_peer(path: &Path) -> Option<ExitStatement> {
 }
 
 impl StateDir {
+    /// Opens the directory that `--state-dir` names, or else the default one of the peer at `place`.
+    pub(super) async fn choose(option: Option<&Path>, place: &HostPort) -> Result<Option<Self>, Failure> {
+        match option {
+            Some(path) if path.as_os_str() == "none" => Ok(None),
+            Some(path) => Self::open(path.to_owned(), false).await.map(Some),
+            None => {
+                Self::open(place::default_directory(DEFAULT_PARENT.as_ref(), place), true).await.map(Some)
+            }
+        }
+    }
+
     /// Creates and locks the directory at `path`, and reads what the predecessor has left.
-    pub(super) async fn open(path: &Path) -> Result<Self, Failure> {
+    async fn open(path: PathBuf, is_default: bool) -> Result<Self, Failure> {
         let failure = |problem| Failure::usage(format!("--state-dir {}: {problem}", path.display()));
-        let (file, text) = lock_directory(path).await.map_err(failure)?;
-        // The lock must last until this process has ended, however the peer stops.
-        std::mem::forget(file.try_clone()?);
-        let (mut state, path) = (State::default(), path.to_owned());
-        let file = match name_lock(&file) {
-            Ok(name) => {
-                state.record.exits = proved_exits(&path, &text, &name).await;
-                state.record.lock = name;
-                Some(Mutex::new(file))
+        let (file, unwritable) = match create(&path) {
+            Ok(file) => (Some(file), None),
+            // A host must not lose its DNS and its socket because of its disk.
+            Err(error) if is_default || is_unwritable(&error) => {
+                let cause = format!("{}: {error}", path.display());
+                tracing::warn!("this peer cannot write its state directory, so it saves nothing: {cause}");
+                (File::open(path.join(LOCK_FILE)).ok(), Some(cause))
             }
-            Err(cause) => {
-                tracing::warn!(
-                    "--state-dir: after a crash, a restarted peer will wait for its lease: {cause}"
-                );
-                None
-            }
+            Err(error) => return Err(failure(format!("cannot create the directory or its files: {error}"))),
         };
-        let watch = StorageWatch::open(&path.join(LOCK_FILE));
-        let watch = watch.map_err(|error| failure(format!("cannot use {LOCK_FILE}: {error}")))?;
-        let (state, watch) = (Mutex::new(state), Mutex::new(Some(watch)));
-        let directory = StateDir(Arc::new(Shared { path, file, state, watch }));
+        let (mut state, mut proving_file, mut watch) = (State::default(), None, None);
+        if let Some(file) = file {
+            let Some(text) = lock_directory(&file).await.map_err(failure)? else {
+                return Err(if is_default {
+                    Failure::running(format!(
+                        "this peer's address is already in use by another peer, which has locked {}; stop that peer, \
+                         or choose another port",
+                        path.display()
+                    ))
+                } else {
+                    failure("another peer uses this directory; give each peer its own".to_owned())
+                });
+            };
+            // The lock must last until this process has ended, however the peer stops.
+            std::mem::forget(file.try_clone()?);
+            match name_lock(&file) {
+                Ok(name) => {
+                    state.record.exits = proved_exits(&path, &text, &name).await;
+                    state.record.lock = name;
+                    proving_file = unwritable.is_none().then(|| Mutex::new(file));
+                }
+                Err(_) if is_default => {}
+                Err(cause) => tracing::warn!(
+                    "--state-dir: after a crash, a restarted peer will wait for its lease: {cause}"
+                ),
+            }
+            let opened = StorageWatch::open(&path.join(LOCK_FILE));
+            watch = Some(opened.map_err(|error| failure(format!("cannot use {LOCK_FILE}: {error}")))?);
+        }
+        let (state, watch) = (Mutex::new(state), Mutex::new(watch));
+        let shared = Shared { path: path.clone(), unwritable, file: proving_file, state, watch };
+        let directory = StateDir(Arc::new(shared));
         directory.save().await.map_err(|error| failure(format!("cannot write {LOCK_FILE}: {error}")))?;
         Ok(directory)
     }
 
-    /// Returns the default of `--registrations-file`.
-    pub(super) fn registrations_file(&self) -> PathBuf {
-        self.0.path.join(REGISTRATIONS_FILE)
+    /// Whether the peer could write to the directory at its start.
+    pub(super) fn is_writable(&self) -> bool {
+        self.0.unwritable.is_none()
+    }
+
+    /// Returns the path of the file `name`, unless the peer can neither write nor read it.
+    fn usable(&self, name: &str) -> Option<PathBuf> {
+        Some(self.0.path.join(name)).filter(|path| self.is_writable() || File::open(path).is_ok())
+    }
+
+    /// Opens the default of `--registrations-file`.
+    pub(super) fn registrations_file(&self) -> Result<Option<RegistrationsFile>, Failure> {
+        let open = if self.is_writable() { RegistrationsFile::open } else { RegistrationsFile::read_only };
+        self.usable(REGISTRATIONS_FILE).as_deref().map(open).transpose()
+    }
+
+    /// Returns the default of `--on-death-file`.
+    pub(super) fn checkpoint_file(&self) -> Option<PathBuf> {
+        self.usable(Integrations::CHECKPOINT_FILE)
     }
 
     /// Returns the file for the view of a peer that starts with these `seeds`.
-    pub(super) fn view_file(&self, seeds: &[SeedEntry]) -> ViewFile {
-        ViewFile::new(self.0.path.join(VIEW_FILE), seeds)
+    pub(super) fn view_file(&self, seeds: &[SeedEntry]) -> Option<ViewFile> {
+        Some(ViewFile::new(self.usable(VIEW_FILE)?, seeds))
     }
 
     /// Reports the predecessors' exits through `peer`, and keeps that peer's own statement in the directory. Warns while
-    /// the directory is gone.
+    /// the directory is gone or unwritable.
     pub(super) async fn serve(&self, peer: &Handle) {
+        peer.set_warning(&STATE_DIR_UNWRITABLE, self.0.unwritable.clone()).await;
         let (warned, watch) = (peer.clone(), lock(&self.0.watch).take());
         tokio::spawn(async move {
             let Some(mut watch) = watch else { return };

@@ -46,8 +46,15 @@ pub(crate) fn silent_name_server_does_not_delay_exit() {
     let list = files.path().join("config.csv");
     std::fs::write(&list, format!("{},{}\ngone.example,5002\n", seed.ip(), seed.port())).unwrap();
     let peer_address = format!("{}:{}", unique_ip(), seed.port());
-    let args =
-        ["peer", &peer_address, "--log-file", "none", "--messages", "0", "--config", list.to_str().unwrap()];
+    let args = [
+        "peer",
+        &peer_address,
+        "--log-file=none",
+        "--state-dir=none",
+        "--messages=0",
+        "--config",
+        list.to_str().unwrap(),
+    ];
     let mut peer = with_file(&resolver, "/etc/resolv.conf", &args).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(peer.stdout.take().unwrap()).lines().map(Result::unwrap);
     assert!(lines.any(|line| line.contains(" JOINED ")));

@@ -148,7 +148,7 @@ impl<'a> Cluster<'a> {
         let before = self.processes.insert(host, NodeProcess::spawn(&mut command).expect("the node starts"));
         assert!(before.is_none(), "{} was started twice", self.name(host));
         if kind_of(host) == Kind::Peer {
-            // A peer forgets its maintenance mode and its failures.
+            // A peer without a state directory forgets its maintenance mode and its failures.
             self.set_desired(host, Desired { is_draining: false, failures: 0, ..self.desired[&host] });
         }
     }
@@ -170,7 +170,11 @@ impl<'a> Cluster<'a> {
             }
             Kind::Peer => {
                 add_node(command, &["peer"]);
-                command.args(servers).args(["--messages=0", "--accept-changes-from=anywhere"]);
+                command.args(servers).args([
+                    "--messages=0",
+                    "--accept-changes-from=anywhere",
+                    "--state-dir=none",
+                ]);
                 command.arg(format!("--tag=turn={}", self.desired[&host].turn));
                 command.arg(format!("--service=web:{SERVICE_PORT}"));
                 command.arg(format!("--health-check=cmd:test -s '{}'", self.file(host, "healthy").display()));
@@ -178,7 +182,7 @@ impl<'a> Cluster<'a> {
             }
             Kind::Wrapper => {
                 add_node(command, &["lead", "jobs", "--address"]);
-                // The process that acts is the command's child, which only the kill of the whole group reaches.
+                // The process that acts is the command's child, so a kill of the command alone would miss it.
                 command.args(["--", "sh", "-c", r#"python3 -S "$0" command "$1" & wait"#, SCRIPT]);
                 command.arg(self.file(host, "report"));
             }
