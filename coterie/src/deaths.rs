@@ -125,7 +125,7 @@ impl LocalMember {
     ///
     /// If the reader is slow or the member was disconnected, the stream fetches the missed deaths from the seeds. It
     /// reports a [gap](DeathEvent::Gap) if they no longer have all of them. The position in the stream does not survive
-    /// a restart of this process. For a durable position, use `coterie peer --on-death-file`.
+    /// a restart of this process. For a durable position, use `coterie peer --on-death`.
     ///
     /// ```no_run
     /// # async fn run(member: coterie::LocalMember) {
