@@ -22,8 +22,14 @@ pub fn built(path: &str) -> Option<PathBuf> {
 }
 
 /// Returns a command for the program. The process is killed when the test thread that spawned it exits.
+///
+/// Its working directory is an empty one of that thread, because a node keeps its state there.
 pub fn command() -> Command {
+    thread_local! {
+        static DIRECTORY: tempfile::TempDir = tempfile::tempdir().expect("a temporary directory");
+    }
     let mut command = Command::new(program());
+    command.current_dir(DIRECTORY.with(|directory| directory.path().to_owned()));
     command.env(coterie_local_cluster::process::DIES_WITH, std::process::id().to_string());
     command
 }
