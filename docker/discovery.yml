@@ -25,7 +25,6 @@ x-web: &web
     COTERIE_CONFIG: /etc/coterie/seeds.csv
     COTERIE_LOG_FILE: /logs/outputfile_peer_{port}.txt
     COTERIE_LOG_MODE: "644"
-    COTERIE_MESSAGES: "0"
     COTERIE_SERVICE: web:8000
     COTERIE_HEALTH_CHECK: http:/
 

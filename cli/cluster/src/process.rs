@@ -48,6 +48,10 @@ impl Command {
         own.filter(|name| name.as_encoded_bytes().starts_with(b"COTERIE_")).for_each(|name| {
             command.env_remove(name);
         });
+        // The lab's hosts are on private networks. A released program ignores the variable, but would reject the flag.
+        if !record.address.ip().is_loopback() {
+            command.env("COTERIE_INSECURE", "true");
+        }
         notify::hide_from(&mut command);
         command
             .arg(&record.role)
