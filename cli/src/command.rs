@@ -276,9 +276,9 @@ pub enum Command {
     /// A draining member also hands over the shards that it owns in shard groups. The command waits until they have
     /// moved, and exits with status 1 if that takes longer than --timeout.
     ///
-    /// The command connects to the member's cluster port. By default a member accepts the request only from its own
-    /// host or a seed's host (see the peer's --accept-changes-from option). In a secure cluster the command also needs
-    /// a token from `coterie token --drain`, or the key file of any seed.
+    /// The command connects to the member's cluster port. In a secure cluster it needs a token from
+    /// `coterie token --drain`, or the key file of any seed. In an insecure cluster, a member by default accepts the
+    /// request only from its own host or a seed's host (see the peer's --accept-changes-from option).
     #[command(after_help = "Example:\n  coterie drain 10.0.0.7:6001")]
     Drain(DrainArgs),
     /// Set or remove tags of a running peer

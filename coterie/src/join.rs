@@ -37,7 +37,7 @@ pub fn join(address: impl Into<String>) -> Join {
         node: NodeConfig::new(address.into()),
         core: Config::default(),
         token: None,
-        changes_from: ChangeSource::default(),
+        changes_from: None,
         witness: None,
     }
 }
@@ -66,7 +66,7 @@ pub struct Join {
     node: NodeConfig,
     core: Config,
     token: Option<String>,
-    changes_from: ChangeSource,
+    changes_from: Option<ChangeSource>,
     witness: Option<PathBuf>,
 }
 
@@ -130,11 +130,12 @@ impl Join {
         self
     }
 
-    /// Sets the hosts from which this member accepts `coterie drain`. The default is its own host and those of the seeds.
+    /// Sets the hosts from which this member accepts `coterie drain`.
     ///
-    /// In a secure cluster, the command also needs an operator's token or a seed's key.
+    /// In a secure cluster, the default is any host, and the command needs an operator's token or a seed's key. Otherwise
+    /// the default is the member's own host and those of the seeds.
     pub fn accept_changes_from(mut self, source: ChangeSource) -> Self {
-        self.changes_from = source;
+        self.changes_from = Some(source);
         self
     }
 

@@ -62,7 +62,7 @@ pub(crate) async fn spawn<T: Send + 'static>(
 /// `waits`.
 pub(crate) async fn run_member(
     waits: &Startup,
-    changes_from: peer::ChangeSource,
+    changes_from: Option<peer::ChangeSource>,
     witness: Option<std::path::PathBuf>,
     prepare: impl Future<Output = Result<(Bound, peer::Options), Error>>,
     mut started: Started<LocalMember>,

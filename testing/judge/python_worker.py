@@ -66,7 +66,6 @@ def main(host: str) -> None:
         token=Path("join.token"),
         tags={"name": f"{host}-app"},
         leases=True,
-        accept_changes_from="anywhere",
         witness="peer.sock",
     ) as member:
         for task in (lead, own_shards):

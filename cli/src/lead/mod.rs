@@ -60,10 +60,12 @@ pub struct LeadArgs {
     #[arg(help_heading = "HTTP")]
     http_monitor: Option<SocketAddr>,
 
-    /// Hosts from which this member accepts `coterie drain`; a secure cluster also needs a token or a seed's key
-    #[arg(long, value_name = "WHERE", default_value = "host", env = "COTERIE_LEAD_ACCEPT_CHANGES_FROM")]
+    /// Hosts from which this member accepts `coterie drain` [default: anywhere in a secure cluster, otherwise host]
+    ///
+    /// In a secure cluster, each request also needs an operator's token or a seed's key.
+    #[arg(long, value_name = "WHERE", env = "COTERIE_LEAD_ACCEPT_CHANGES_FROM")]
     #[arg(help_heading = "Security")]
-    accept_changes_from: ChangeSource,
+    accept_changes_from: Option<ChangeSource>,
 
     #[command(flatten)]
     health: HealthArgs,

@@ -24,7 +24,8 @@ def campaign(election):
 def run(address, name=None, port=None, election=None):
     seeds = Path("config.csv").read_text().splitlines()
     token = Path("join.token").read_text().strip()
-    member = coterie.join(address, seeds=seeds, token=token, **({"tags": {"name": name}} if name else {}))
+    options = {"tags": {"name": name}, "accept_changes_from": "nowhere"} if name else {}
+    member = coterie.join(address, seeds=seeds, token=token, **options)
     threading.Thread(target=print_messages, args=[member.messages()], daemon=True).start()
     if name:
         member.advertise("web", int(port), timeout=None)

@@ -97,7 +97,7 @@ async def join(
     fast_detection: bool = False,
     hand_over_timeout: float = HAND_OVER_TIMEOUT,
     pause_tolerance: float = 0,
-    accept_changes_from: ChangeSource = "nowhere",
+    accept_changes_from: ChangeSource | None = None,
     witness: Optional[SocketPath] = None,
 ) -> Member:
     """Becomes a member, to be reached by the others at `address`; a name there stands for its first IP. Waits for the
@@ -116,6 +116,7 @@ async def join(
     `cryptography` and cluster version 7, and has no effect while the member holds a lease.
 
     `accept_changes_from` allows `coterie drain`: with "host" from this host and those of the seeds, or from "anywhere".
+    The default is "anywhere" in a secure cluster, where a drain needs a token or a key, and otherwise "nowhere".
 
     `witness` is the `--socket` of the host's peer, and declares that this member's work ends with this process. After a
     crash, the seeds then do not wait for its lease. Do not pass it if another process may act on that lease, such as a

@@ -80,6 +80,7 @@ class Drains:
     def __init__(self, member: Features, guard: Guard | None) -> None:
         self._member, self._extension, self._guard = member, member._extension, guard
         self._denials = DenialLog()
+        self._source = self._extension.options.accept_changes_from or ("nowhere" if guard is None else "anywhere")
 
     async def serve(self, connection: wire.Connection, request: wire.Json, run_id: int) -> None:
         """Answers one request, after its commit. A challenge applies to the next message on its connection."""
@@ -103,7 +104,7 @@ class Drains:
         for campaign in self._extension.elections.campaigns:
             campaigns[campaign.election] = campaigns.get(campaign.election) or campaign.leader is not None
         try:
-            if self._extension.options.accept_changes_from == "nowhere":
+            if self._source == "nowhere":
                 raise _DeniedError(_NOT_ALLOWED)
             if self._extension.own != signing.parse_id(request):
                 raise RejectedError("this member is rejoining; retry when it has joined")
@@ -137,7 +138,7 @@ class Drains:
 
     async def _check_host(self, local: str, remote: str) -> None:
         is_local = remote == local or ipaddress.ip_address(remote).is_loopback
-        needs_seed_host = self._extension.options.accept_changes_from == "host" and not is_local
+        needs_seed_host = self._source == "host" and not is_local
         if needs_seed_host and not await _is_seed_host(remote, self._seeds()):
             raise _DeniedError(
                 f"this member does not accept changes from {remote}; run coterie on its host or a seed's host, or pass "

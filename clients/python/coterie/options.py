@@ -37,7 +37,7 @@ class Options:
     fast_detection: bool = False
     hand_over_timeout: float = HAND_OVER_TIMEOUT
     pause_tolerance: float = 0
-    accept_changes_from: ChangeSource = "nowhere"
+    accept_changes_from: ChangeSource | None = None
     witness: SocketPath | None = None
 
     def __post_init__(self) -> None:
@@ -46,7 +46,7 @@ class Options:
             object.__setattr__(self, "witness", _check_witness(self.witness))
         if not isinstance(self.hand_over_timeout, int | float) or not self.hand_over_timeout >= 0:
             raise ValueError(f"invalid hand_over_timeout {self.hand_over_timeout!r}: pass seconds, such as 30")
-        if (source := self.accept_changes_from) not in get_args(ChangeSource):
+        if (source := self.accept_changes_from) not in (None, *get_args(ChangeSource)):
             raise ValueError(f'invalid accept_changes_from {source!r}: pass "nowhere", "host" or "anywhere"')
         time = self.pause_tolerance
         if isinstance(time, bool) or not isinstance(time, int | float) or not 0 <= time <= PAUSE_TOLERANCE_MAX:
@@ -55,7 +55,7 @@ class Options:
     def used(self) -> list[str]:
         """Returns the names of the arguments that ask for a feature."""
         names = [name for name in ("tags", "leases", "fast_detection", "pause_tolerance") if getattr(self, name)]
-        return names if self.accept_changes_from == "nowhere" else [*names, "accept_changes_from"]
+        return names if self.accept_changes_from in (None, "nowhere") else [*names, "accept_changes_from"]
 
 
 def _check_witness(path: SocketPath) -> str:

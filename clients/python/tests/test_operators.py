@@ -39,7 +39,7 @@ class OperatorTest(FaultTest):
 
 class DrainTest(OperatorTest):
     async def test_drain_needs_the_consent_of_the_program(self):
-        member = await self.member()
+        member = await self.member(accept_changes_from="nowhere" if self.is_secure else None)
         self.assertIn("pass accept_changes_from", await self.command(f"drain {member.address}", 1))
         with self.assertRaisesRegex(ValueError, "invalid accept_changes_from"):
             await self.member(accept_changes_from=True)
@@ -94,6 +94,14 @@ class DrainTest(OperatorTest):
 class SecureDrainTest(DrainTest):
     is_secure = True
     seed_options = ("--lease", "5s")
+
+    async def test_token_drains_from_any_host_by_default(self):
+        member = await self.member()
+        (key,) = pathlib.Path(self.cluster.directory.name).glob("*.key")
+        await self.command(f"token --key-file {key} --drain --name alice --to alice.token")
+        with mock.patch.object(wire.Connection, "hosts", return_value=("10.0.0.7", "10.0.0.8")):
+            await self.command(f"drain {member.address} --token-file alice.token")
+        self.assertIn("draining", await self.command("members"))
 
     async def test_operator_drains_the_host_by_name_and_with_a_reason(self):
         member = await self.member(accept_changes_from="host")

@@ -17,6 +17,13 @@ pub enum ChangeSource {
     Anywhere,
 }
 
+impl ChangeSource {
+    /// Returns the source of a member that sets none. In a secure cluster, the token or the key is the credential.
+    pub(super) fn default_for(is_secure: bool) -> Self {
+        if is_secure { ChangeSource::Anywhere } else { ChangeSource::Host }
+    }
+}
+
 /// The changes that a peer accepts on its cluster port. By default, a member can be drained but keeps its tags.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ChangePolicy {

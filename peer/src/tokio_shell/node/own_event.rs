@@ -8,7 +8,7 @@ use coterie_common::wire::message::TagEdits;
 use coterie_common::{EventLine, Rejection, Scope, Tags};
 use tokio::sync::oneshot;
 
-use super::change_policy::{ChangePolicy, DrainStore};
+use super::change_policy::{ChangeSource, DrainStore};
 
 /// A request to the node's task about the peer's own state.
 #[derive(Debug)]
@@ -23,7 +23,11 @@ pub(super) enum OwnEvent {
     DrainCampaigns(oneshot::Sender<()>),
     Log(EventLine),
     Denied(Denial),
-    SetPolicy(ChangePolicy),
+    /// Sets the changes that operators may request. Without a `source`, the default of the cluster's kind applies.
+    SetPolicy {
+        source: Option<ChangeSource>,
+        allows_tags: bool,
+    },
     #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a file"))]
     SetDrainStore(Arc<dyn DrainStore>),
     /// Supplies the view that an earlier process has saved.

@@ -61,7 +61,10 @@ impl Node {
             }
             OwnEvent::Log(line) => self.event_log.log(&line),
             OwnEvent::Denied(denial) => self.record_denial(denial),
-            OwnEvent::SetPolicy(policy) => self.operators.policy = policy,
+            OwnEvent::SetPolicy { source, allows_tags } => {
+                let source = source.unwrap_or(ChangeSource::default_for(self.options.auth.is_secure()));
+                self.operators.policy = ChangePolicy { source, allows_tags };
+            }
             OwnEvent::SetDrainStore(store) => self.operators.store = Some(store),
             #[cfg(feature = "cli")]
             OwnEvent::Resume(saved) => self.core.resume_from(*saved),
@@ -164,17 +167,19 @@ impl Handle {
         view
     }
 
-    /// Sets which changes the peer accepts on its cluster port.
-    pub(crate) async fn set_change_policy(&self, policy: ChangePolicy) {
-        let _ = self.node_events.send(NodeEvent::Own(OwnEvent::SetPolicy(policy))).await;
+    /// Sets the hosts from which the peer accepts changes on its cluster port, and whether they may change its tags.
+    pub(crate) async fn set_change_policy(&self, (source, allows_tags): (Option<ChangeSource>, bool)) {
+        let _ = self.node_events.send(NodeEvent::Own(OwnEvent::SetPolicy { source, allows_tags })).await;
     }
 }
 
 impl Handle {
     /// Sets the hosts from which the peer accepts a drain on its cluster port. It accepts no changes of its tags there.
-    pub async fn accept_drains_from(&self, source: ChangeSource) {
-        let policy = ChangePolicy { source, allows_tags: false };
-        let _ = self.node_events.send(NodeEvent::Own(OwnEvent::SetPolicy(policy))).await;
+    ///
+    /// `None` selects every host in a secure cluster, and otherwise [`ChangeSource::Host`].
+    pub async fn accept_drains_from(&self, source: impl Into<Option<ChangeSource>>) {
+        let event = OwnEvent::SetPolicy { source: source.into(), allows_tags: false };
+        let _ = self.node_events.send(NodeEvent::Own(event)).await;
     }
 
     /// Returns the scope of the peer while it is a member, if its token has one.

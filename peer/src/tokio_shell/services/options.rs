@@ -12,7 +12,7 @@ use coterie_supervision::{HealthCheck, Schedule, parse_check_time};
 
 use super::declaration::{Declaration, Declarations, is_id, parse_declarations};
 use super::{PlannedService, ServicePlan};
-use crate::tokio_shell::node::{ChangePolicy, ChangeSource};
+use crate::tokio_shell::node::ChangeSource;
 
 /// The range of `--health-rise` and `--health-fall`.
 const COUNT_RANGE: RangeInclusive<i64> = 1..=100;
@@ -62,10 +62,12 @@ pub(crate) struct ServiceArgs {
 /// Command-line options that control which changes a peer accepts on its cluster port.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ChangeArgs {
-    /// Hosts from which the peer accepts `coterie drain` and `coterie tag`; a secure cluster also needs a token or a seed's key
-    #[arg(long, value_name = "WHERE", default_value = "host", env = "COTERIE_ACCEPT_CHANGES_FROM")]
+    /// Hosts from which the peer accepts `coterie drain` and `coterie tag` [default: anywhere in a secure cluster, otherwise host]
+    ///
+    /// In a secure cluster, each request also needs an operator's token or a seed's key.
+    #[arg(long, value_name = "WHERE", env = "COTERIE_ACCEPT_CHANGES_FROM")]
     #[arg(help_heading = "Security")]
-    accept_changes_from: ChangeSource,
+    accept_changes_from: Option<ChangeSource>,
 
     /// In a secure cluster, let the holder of an operator's token or of one seed's key change this peer's tags with `coterie tag`
     #[arg(long, env = "COTERIE_ACCEPT_TAG_CHANGES", help_heading = "Security")]
@@ -73,9 +75,11 @@ pub(crate) struct ChangeArgs {
 }
 
 impl ChangeArgs {
-    /// Returns the policy. A secure cluster promises that no single seed can retag a member, unless the peer opts out.
-    pub(crate) fn policy(&self, is_secure: bool) -> ChangePolicy {
-        ChangePolicy { source: self.accept_changes_from, allows_tags: self.accept_tag_changes || !is_secure }
+    /// Returns the allowed hosts, and whether they may change tags.
+    ///
+    /// A secure cluster promises that no single seed can retag a member, unless the peer opts out.
+    pub(crate) fn policy(&self, is_secure: bool) -> (Option<ChangeSource>, bool) {
+        (self.accept_changes_from, self.accept_tag_changes || !is_secure)
     }
 }
 

@@ -210,6 +210,33 @@ pub(crate) fn auto_prefers_a_stable_address() {
     second.wait_for("peer", "[fd09::2]:6001 JOINED");
 }
 
+/// The operator's host has neither a seed nor a member.
+pub(crate) fn secure_members_accept_a_drain_from_any_host() {
+    let [mut server, laptop] = [(); 2].map(|()| Host::new(&[], "10.9.0.1,5011\n"));
+    server.connect(&laptop);
+    server.sh("ip address add 10.9.0.1/24 dev eth0");
+    laptop.sh("ip address add 10.9.0.2/24 dev eth0");
+    let to = laptop.files.path().display();
+    server.sh(&format!(
+        r#""$0" keygen; "$0" token --key-file seed_*.key --reusable --to token; cp config.csv {to}
+           "$0" token --key-file seed_*.key --drain --name alice --to {to}/alice"#
+    ));
+    server.start("seed", "seed 10.9.0.1 5011");
+    server.start("peer", "peer 10.9.0.1 6001 --token-file token");
+    server.start("near", "peer 10.9.0.1 6002 --token-file token --accept-changes-from host");
+    server.start("lead", "lead job --address 10.9.0.1:6003 --token-file token -- sleep 600");
+    server.wait_for("peer", " JOINED ");
+    server.wait_for("near", " JOINED ");
+    let operate = |line: &str| laptop.sh(&format!(r#""$0" {line} --token-file alice 2>&1 || true"#));
+    assert!(became_true(|| operate("elections job").contains("10.9.0.1:6003")));
+    for (port, text) in
+        [(6001, "is draining"), (6002, "does not accept changes from 10.9.0.2"), (6003, "is draining")]
+    {
+        let printed = operate(&format!("drain 10.9.0.1:{port}"));
+        assert!(printed.contains(text), "{port}: {printed}");
+    }
+}
+
 /// Each host forwards its outer address in 10.8.0.0/24 to its own, and has no route to that address.
 pub(crate) fn nodes_behind_nat_reach_themselves() {
     let [mut first, mut second] = [(); 2].map(|()| Host::new(&[], "10.8.0.1,5011\n"));

@@ -157,6 +157,13 @@ fn auto_prefers_a_stable_address() {
 }
 
 #[test]
+fn secure_members_accept_a_drain_from_any_host() {
+    if namespaces().is_some() {
+        addresses::secure_members_accept_a_drain_from_any_host();
+    }
+}
+
+#[test]
 fn nodes_behind_nat_reach_themselves() {
     if namespaces().is_some() {
         addresses::nodes_behind_nat_reach_themselves();
