@@ -1,7 +1,8 @@
 # Runs the demo as a secure cluster: nodes connect over TLS, and each seed signs its votes.
 #   docker compose -f docker-compose.yml -f docker/secure.yml up -d --build
 # The keys, the seed list and the join token share one volume because the demo runs on one machine. In production, give each
-# seed only its own key. HTTP is not encrypted, so each node serves it only on 127.0.0.1 inside its container.
+# seed only its own key. HTTP is not encrypted, so each seed serves it only on 127.0.0.1 inside its container.
+# A peer would need a token of its own for HTTP, so the peers serve none.
 # closed.yml is a copy of secure.yml under its earlier name.
 
 x-seed: &seed
@@ -16,7 +17,7 @@ x-seed: &seed
 x-peer: &peer
   volumes: ["keys:/keys:ro"]
   environment:
-    COTERIE_HTTP: 127.0.0.1:8080
+    COTERIE_HTTP: ""
     COTERIE_CONFIG: /keys/seeds.csv
     COTERIE_TOKEN_FILE: /keys/join.token
 

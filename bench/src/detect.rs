@@ -1,7 +1,7 @@
 //! `coterie bench detect`: measures the time until every node has confirmed a death.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
+use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -75,6 +75,10 @@ pub(super) fn run(args: &DetectArgs) -> Result<(), Failure> {
     let layout = Layout::for_current_exe(args.seeds, args.peers)?;
     let layout = Layout { seed_args, peer_args, secure: args.secure, ..layout };
     let rounds = with_cluster(args.dir.as_deref(), layout, |cluster| {
+        if args.secure && args.readers > 0 {
+            let file = cluster.directory.http_token_path()?.display().to_string();
+            cluster.layout.seed_args.extend(["--http-token".to_owned(), file]);
+        }
         let floor = Floor::prepare(cluster.directory.path()).map_err(Failure::running)?;
         Bench { cluster, floor, fault, pause: args.pause }.measure(args.rounds, args.readers)
     })?;
@@ -127,9 +131,17 @@ pub(super) fn kills(
 }
 
 /// Opens a node's HTTP event stream and discards it in a background thread.
-fn read_events(address: &str) -> io::Result<()> {
-    let mut stream = TcpStream::connect(address)?;
-    stream.write_all(b"GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n")?;
+fn read_events(address: &str, token: Option<&str>) -> io::Result<()> {
+    let mut stream = BufReader::new(TcpStream::connect(address)?);
+    let login = token.map_or_default(|token| format!("Authorization: Bearer {token}\r\n"));
+    stream
+        .get_mut()
+        .write_all(format!("GET /v1/events HTTP/1.1\r\nHost: localhost\r\n{login}\r\n").as_bytes())?;
+    let mut status = String::new();
+    stream.read_line(&mut status)?;
+    if !status.starts_with("HTTP/1.1 200 ") {
+        return Err(io::Error::other(format!("{address} has answered /v1/events with {:?}", status.trim())));
+    }
     std::thread::spawn(move || {
         // The thread represents a client on another host, so it must not compete with the nodes for CPU.
         lower_thread_priority();
@@ -169,7 +181,12 @@ impl Bench<'_> {
             }
             starting.is_empty()
         })?;
-        serving.iter().cycle().take(readers).try_for_each(|address| read_events(address))?;
+        let token = self.cluster.http_token()?;
+        serving
+            .iter()
+            .cycle()
+            .take(readers)
+            .try_for_each(|address| read_events(address, token.as_deref()))?;
         let mut results = Vec::new();
         for _ in 0..rounds {
             // Let the overlay repair itself before the next death.

@@ -87,9 +87,9 @@ class Pod:
             self.ready_until = time.monotonic() + probe["periodSeconds"] * probe["failureThreshold"]
         return time.monotonic() < self.ready_until
 
-    def get_locally(self, url):
+    def get_locally(self, url, token):
         """Returns the JSON at `url`, as another container of the pod would get it."""
-        curl = ["curl", "--silent", "--fail", "--noproxy", "*", url]
+        curl = ["curl", "--silent", "--fail", "--noproxy", "*", "--header", f"Coterie-Token: {token}", url]
         return json.loads(run("nsenter", "--net", "--target", self.state()["Pid"], *curl).stdout)
 
     def resolve_locally(self, name, port):

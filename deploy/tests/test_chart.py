@@ -140,7 +140,6 @@ def test_secure_sidecar_has_the_settings_of_init():
         "COTERIE_HTTP_MONITOR": ("0.0.0.0:9012", "0.0.0.0:9011"),
         "COTERIE_TAG": ("name=@NAME@,zone=@ZONE@", "name=$(POD_NAME),zone=$(POD_ZONE),role=web"),
         # These fit the peer into a pod.
-        "COTERIE_HTTP": (None, "127.0.0.1:8080"),
         "COTERIE_LOG_EVENTS": (None, "membership"),
         "COTERIE_LOG_FILE": (None, "none"),
         "COTERIE_MESSAGES": (None, "0"),

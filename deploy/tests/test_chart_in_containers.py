@@ -82,7 +82,7 @@ def start_sidecar(pods, name, zone=None):
 
 def members(pod):
     """Returns the incarnation of each member by its pod's name, as the pod's application would see them."""
-    view = pod.get_locally("http://127.0.0.1:8080/v1/view")
+    view = pod.get_from_socket("/v1/view")
     return {member["tags"]["name"]: member["incarnation"] for member in view["members"]}
 
 
@@ -190,7 +190,7 @@ def test_secure_cluster_follows_the_manual(image, tmp_path):
         for name in peers:
             start_sidecar(pods, name, zones[name])
         wait_for_members(pods, peers)
-        view = pods["web-0"].get_locally("http://127.0.0.1:8080/v1/view")
+        view = pods["web-0"].get_from_socket("/v1/view")
         assert {it["tags"]["name"]: it["tags"]["zone"] for it in view["members"]} == zones
         assert pods["web-0"].resolve_locally("web-1.member.coterie", 8600) == pods["web-1"].address
 
@@ -236,7 +236,8 @@ def work_as_an_operator(manual, pods):
 
     # A forwarded port ends at 127.0.0.1 in the pod's network namespace, so the laptop's commands run there.
     assert manual.take("Work from a laptop") == "kubectl -n coterie port-forward coterie-0 5011 8080\n"
-    assert len(seed.get_locally("http://127.0.0.1:8080/v1/view")["members"]) == 3
+    token = (manual.directory / "alice/operator.token").read_text().strip()
+    assert len(seed.get_locally("http://127.0.0.1:8080/v1/view", token)["members"]) == 3
     program = shlex.join(["nsenter", "--net", "--target", str(seed.state()["Pid"]), str(PROGRAM)])
     on_laptop = f'coterie() {{ {program} "$@"; }}\n' + manual.take("Work from a laptop")
     printed = manual.run(on_laptop).stdout

@@ -33,6 +33,7 @@ mod node_names;
 mod options;
 mod registrations;
 mod runtime;
+mod security;
 mod seed_topics;
 mod steps;
 mod ui;

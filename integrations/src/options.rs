@@ -18,6 +18,10 @@ use crate::http::reload::Reloading;
 use crate::http::tls::parse_config;
 use crate::listen_address::parse_listen_address;
 use crate::runtime::{BoundHttp, Integrations};
+use crate::security::Security;
+
+const NOT_ENCRYPTED: &str = "HTTP is not encrypted";
+const ADD_CERTIFICATE: &str = "add --http-cert and --http-key";
 
 /// Options for the HTTP server, the DNS server and the hooks.
 #[derive(Args, Clone, Debug, Default)]
@@ -26,7 +30,8 @@ pub struct IntegrationArgs {
     /// Serve health, metrics, membership and the web page over HTTP [default: off]
     ///
     /// A bare port, such as 8080, binds to 127.0.0.1. Port 0 picks a free port, which the LISTENING log event reports.
-    /// In a secure cluster, any other than a loopback address needs --http-cert.
+    /// Any other than a loopback address needs --http-cert, or --insecure in a cluster without keys. In a secure cluster, a
+    /// client needs a token to read the cluster's data.
     #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_HTTP", value_parser = parse_listen_address)]
     #[arg(help_heading = "HTTP")]
     http: Option<SocketAddr>,
@@ -60,15 +65,15 @@ pub struct IntegrationArgs {
     /// File with the bearer token that writes to --http and --consul require
     ///
     /// Without this option, an insecure cluster accepts writes only from this host, and a secure cluster accepts none.
-    /// In a secure cluster, reads through a proxy or over HTTPS require this token or --http-read-token. The node reads
-    /// the file again when it changes.
+    /// In a secure cluster, reads require this token or --http-read-token; a seed also accepts a named token. The node
+    /// reads the file again when it changes.
     #[arg(long, value_name = "FILE", env = "COTERIE_HTTP_TOKEN", requires = "api_port")]
     #[arg(help_heading = "HTTP")]
     http_token: Option<PathBuf>,
 
     /// File with a bearer token that allows only reads from --http and --consul
     ///
-    /// Give it to dashboards. In a secure cluster, it allows reads through a proxy or over HTTPS. A write with it gets
+    /// In a secure cluster, give it to dashboards, proxies and Prometheus's service discovery. A write with it gets
     /// status 403. It must differ from --http-token. The node reads the file again when it changes.
     #[arg(long, value_name = "FILE", env = "COTERIE_HTTP_READ_TOKEN", requires = "api_port")]
     #[arg(help_heading = "HTTP")]
@@ -155,7 +160,8 @@ impl IntegrationArgs {
     }
 
     /// Binds the HTTP and DNS ports and reads the token, the certificate, the templates and the checkpoint.
-    pub fn prepare(&self, auth: &Authenticator, _is_insecure: bool) -> Result<Integrations, Failure> {
+    pub fn prepare(&self, auth: &Authenticator, is_insecure: bool) -> Result<Integrations, Failure> {
+        let security = Security::of_node(auth, is_insecure);
         let templates = self.template.iter().flat_map(|list| split_templates(list)).map(|names| {
             ManagedFile::from_template(names)
                 .map_err(|reason| Failure::usage(format!("--template {names}: {reason}")))
@@ -165,7 +171,7 @@ impl IntegrationArgs {
         if self.on_file_change.is_some() && files.is_empty() {
             return Err(Failure::usage("--on-file-change would never run; add --template or --hosts-file"));
         }
-        let http = self.bind_http(auth)?;
+        let http = self.bind_http(security)?;
         let file = &self.on_death_file;
         let on_death = self.on_death.as_ref().map(|run| DeathCommand::new(run.clone(), file.clone()));
         let on_death = on_death.transpose().map_err(|reason| {
@@ -174,20 +180,18 @@ impl IntegrationArgs {
         })?;
         Ok(Integrations::new(
             http,
-            self.dns.start(auth, self.consul.datacenter())?,
+            self.dns.start(security, self.consul.datacenter())?,
             ViewHooks::new(files, self.on_event.clone()).with_file_command(self.on_file_change.clone()),
             on_death,
         )?)
     }
 
-    /// Binds the HTTP ports. A secure cluster may serve the API without TLS only on loopback.
-    fn bind_http(&self, auth: &Authenticator) -> Result<BoundHttp, Failure> {
-        let is_exposed = |at: &SocketAddr| self.http_cert.is_none() && !at.ip().is_loopback();
-        if let Some(at) = self.http.filter(|at| auth.is_secure() && is_exposed(at)) {
-            return Err(Failure::usage(format!(
-                "--http {at}: HTTP is not encrypted, so a secure cluster serves it only on loopback; add --http-cert \
-                 and --http-key, or use --http-monitor {at} for health checks and metrics"
-            )));
+    /// Binds the HTTP ports. Only a node with `--insecure` may serve the API without TLS beyond the loopback.
+    fn bind_http(&self, security: Security) -> Result<BoundHttp, Failure> {
+        if let (Some(at), None) = (self.http, &self.http_cert) {
+            let remedy =
+                format!("{ADD_CERTIFICATE}, or use --http-monitor {at} for health checks and metrics");
+            security.check_unprotected(("--http", at), NOT_ENCRYPTED, &remedy)?;
         }
         if let Some(at) = self.http_monitor.filter(|at| at.port() != 0 && Some(*at) == self.http) {
             return Err(Failure::usage(format!(
@@ -196,11 +200,8 @@ impl IntegrationArgs {
         }
         let consul = self.consul.settings()?;
         if let Some((at, _)) = &consul {
-            if auth.is_secure() && is_exposed(at) {
-                return Err(Failure::usage(format!(
-                    "--consul {at}: HTTP is not encrypted, so a secure cluster serves it only on loopback; add \
-                     --http-cert and --http-key"
-                )));
+            if self.http_cert.is_none() {
+                security.check_unprotected(("--consul", *at), NOT_ENCRYPTED, ADD_CERTIFICATE)?;
             }
             let others = [("--http", self.http), ("--http-monitor", self.http_monitor)];
             if let Some((option, _)) = others.iter().find(|(_, other)| at.port() != 0 && *other == Some(*at))
@@ -219,7 +220,8 @@ impl IntegrationArgs {
                 "--http-read-token and --http-token hold the same token; write another secret to one of the files",
             ));
         }
-        if read_token.is_some() && !auth.is_secure() {
+        let mut ports = self.http.iter().chain(consul.iter().map(|(at, _)| at));
+        if read_token.is_some() && !ports.any(|at| security.at(at.ip()).needs_token()) {
             tracing::warn!(
                 "--http-read-token protects nothing, because an insecure cluster allows reads without a token"
             );
@@ -237,6 +239,7 @@ impl IntegrationArgs {
             return Err(Failure::usage("--socket needs Unix sockets, which this system lacks; use --http"));
         }
         Ok(BoundHttp {
+            security,
             #[cfg(unix)]
             socket: self.socket.as_deref().map(bind_socket).transpose()?,
             token,

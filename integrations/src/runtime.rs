@@ -27,6 +27,7 @@ use crate::http::state::{HttpOptions, HttpState};
 use crate::known::KnownMembers;
 use crate::metrics::IntegrationMetrics;
 use crate::node::NodeApi;
+use crate::security::Security;
 
 /// The configured integrations, validated and bound but not started. Errors thus surface before the node starts.
 ///
@@ -42,6 +43,7 @@ pub struct Integrations {
 /// The HTTP listeners, which are bound but not serving yet, and their files.
 #[derive(Debug)]
 pub(crate) struct BoundHttp {
+    pub(crate) security: Security,
     /// The listener of `--http`.
     pub(crate) api: Option<Bound>,
     /// The listener of `--socket`.
@@ -63,6 +65,7 @@ pub(crate) struct BoundHttp {
 /// The thread that serves HTTP.
 #[derive(Debug)]
 struct RunningHttp {
+    security: Security,
     /// The address of `--http`.
     api: Option<SocketAddr>,
     has_socket: bool,
@@ -102,7 +105,8 @@ impl BoundHttp {
             // A client must stop its work if its renewal is late.
             let connections = spawn_thread("http")?;
             let _inside = connections.enter();
-            connections.spawn(Server { port, tls, dispatcher }.run(tcp::adopt(listener)?));
+            let security = self.security.at(listener.local_addr()?.ip());
+            connections.spawn(Server { port, security, tls, dispatcher }.run(tcp::adopt(listener)?));
         }
         #[cfg(unix)]
         if let Some(listener) = self.socket {
@@ -110,11 +114,14 @@ impl BoundHttp {
             let _inside = connections.enter();
             let listener = tokio::net::UnixListener::from_std(listener)?;
             let dispatcher = dispatcher.with_background(runtime.clone());
-            connections.spawn(crate::http::connections::socket::run(dispatcher, listener));
+            connections.spawn(crate::http::connections::socket::run(dispatcher, self.security, listener));
         }
         if let Some(listener) = self.monitor {
             tracing::info!("--http-monitor listens at {}", listener.local_addr()?);
-            runtime.spawn(Server { port: Port::Monitor, tls: None, dispatcher }.run(tcp::adopt(listener)?));
+            let security = self.security.at(listener.local_addr()?.ip());
+            runtime.spawn(
+                Server { port: Port::Monitor, security, tls: None, dispatcher }.run(tcp::adopt(listener)?),
+            );
         }
         let mut consul = None;
         let consul_counters = Arc::<ConsulCounters>::default();
@@ -128,7 +135,8 @@ impl BoundHttp {
             let dispatcher = Dispatcher::for_foreign_api(phase.subscribe(), api);
             let tls = self.tls.as_ref().filter(|_| !self.is_consul_plain).map(Reloading::subscribe);
             let port = if tls.is_some() { Port::Https } else { Port::Http };
-            runtime.spawn(Server { port, tls, dispatcher }.run(tcp::adopt(listener)?));
+            let security = self.security.at(listener.local_addr()?.ip());
+            runtime.spawn(Server { port, security, tls, dispatcher }.run(tcp::adopt(listener)?));
         }
         let token = self.token.as_ref().map(Reloading::subscribe);
         let read_token = self.read_token.as_ref().map(Reloading::subscribe);
@@ -140,6 +148,7 @@ impl BoundHttp {
             runtime.spawn(tls.follow());
         }
         Ok(Some(RunningHttp {
+            security: self.security,
             api,
             has_socket,
             monitor,
@@ -152,6 +161,25 @@ impl BoundHttp {
             certificate,
             orders: self.orders,
         }))
+    }
+}
+
+impl RunningHttp {
+    /// Warns of each port that would refuse every request for the cluster's data. The node's other ports still work.
+    fn warn_of_closed_ports(&self, role: Role) {
+        let accepts_named_tokens = role == Role::Seed && self.security == Security::Secure;
+        if self.token.is_some() || self.read_token.is_some() || accepts_named_tokens {
+            return;
+        }
+        for (option, at) in [("--http", self.api), ("--consul", self.consul.as_ref().map(|(at, _)| *at))] {
+            if let Some(at) = at.filter(|at| self.security.at(at.ip()).needs_token()) {
+                tracing::warn!(
+                    "{option} {at} refuses every request under /v1/, because clients need a token and this node has \
+                     none; add --http-read-token for reads, or --http-token for reads and writes{}",
+                    self.security.opt_out()
+                );
+            }
+        }
     }
 }
 
@@ -230,6 +258,9 @@ impl Integrations {
     ) -> Result<RunningHooks, Failure> {
         if self.http.is_none() && self.dns.is_none() && self.view_hooks.is_idle() && self.on_death.is_none() {
             return Ok(RunningHooks::default());
+        }
+        if let Some(http) = &self.http {
+            http.warn_of_closed_ports(role);
         }
         let known = Arc::new(watch::Sender::new(KnownMembers::default()));
         let hooks = Arc::new(HookHealth::default());

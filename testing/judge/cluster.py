@@ -62,7 +62,9 @@ class Cluster:
         return [self.program, role, address, CONFIG_OPTION, "--log-file=none", f"--http={HTTP_PORT}"]
 
     def _add_seed(self, seed: Host) -> None:
+        (seed.directory / "http.token").write_text(self._secret + "\n")
         options = [key_option(seed), "--data-dir=data", "--changes-from=anywhere", LEASE_OPTION]
+        options += ["--http-read-token=http.token"]
         Process(seed, "node", self._node_command("seed", seed_address(seed)) + options)
 
     def _add_peer(self, host: Host, zone: str) -> None:
@@ -70,7 +72,7 @@ class Cluster:
         for file in ("http.token", SECRET_FILE):
             (host.directory / file).write_text(self._secret + "\n")
         options = ["--token-file=join.token", "--http-token=http.token", f"--tag=name={host.name},zone={zone}"]
-        options += ["--socket=peer.sock", "--state-dir=state", "--messages=0", "--accept-changes-from=anywhere"]
+        options += ["--socket=peer.sock", "--state-dir=state", "--messages=0"]
         if host is not self.gateway:
             options += [f"--service={layout.SERVICE}:{layout.SERVICE_PORT}"]
             options += [f"--health-check={layout.SERVICE}=http:/healthz"]
@@ -97,9 +99,8 @@ class Cluster:
 
     def call(self, host: Host, method: str, path: str, body: object = None, timeout: float = REQUEST_SECONDS) -> Any:
         """Sends a request to the host's node. Returns None if it fails."""
-        secret = self._secret if host is self.gateway else None
         try:
-            return request(host.connect(HTTP_PORT, timeout), method, path, body, secret)
+            return request(host.connect(HTTP_PORT, timeout), method, path, body, self._secret)
         except REQUEST_ERRORS:
             return None
 

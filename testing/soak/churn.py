@@ -16,7 +16,7 @@ from contextlib import ExitStack, closing, contextmanager
 from typing import Any
 
 from full_cluster import INSTANCES, FullCluster
-from nodes import COMMON_OPTIONS, TIMEOUT, Node, registration
+from nodes import AUTHORIZATION, COMMON_OPTIONS, TIMEOUT, Node, registration
 from pacing import Workload
 from processes import kill, wait_until
 from programs import ENVIRONMENT, HOST, NotOk
@@ -247,8 +247,8 @@ class Churn:
     def abandoned_poll(self, number: int) -> None:
         node = self._server(number)
         with closing(node.connect()) as poll, closing(node.connect("consul")) as query:
-            poll.request("GET", f"/v1/elections/poll-{number}?token=0&wait=55s")
-            query.request("GET", f"/v1/health/service/poll-{number}?index=1&wait=10m")
+            poll.request("GET", f"/v1/elections/poll-{number}?token=0&wait=55s", headers=AUTHORIZATION)
+            query.request("GET", f"/v1/health/service/poll-{number}?index=1&wait=10m", headers=AUTHORIZATION)
             time.sleep(0.2)
 
     def event_stream(self, number: int) -> None:

@@ -18,7 +18,7 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from nodes import Node
+from nodes import HTTP_TOKEN, Node
 from processes import DEADLINE_SECONDS, ROOT, run, wait_until
 from programs import HOST, Process, Programs, request, wait_for
 from takeover_probes import Owners, Resolver, Store
@@ -81,11 +81,12 @@ class Cluster:
         programs.write_seed_list(3)
         programs.run(programs.program, "keygen")
         programs.create_token("join.token", "--for", "1days", "--reusable")
+        programs.write("http.token", HTTP_TOKEN)
         lease = ("--lease", f"{LEASE_SECONDS}s") if has_leases else ()
         self.seeds = []
         for port in programs.seed_ports:
             name, http = fresh("seed"), programs.port()
-            options = ("--http", http, "--data-dir", name, "--log-file", "none", *lease)
+            options = ("--http", http, "--http-token", "http.token", "--data-dir", name, "--log-file", "none", *lease)
             self.seeds.append(Node(name, "seed", {"http": http}, programs.start_node(name, "seed", port, *options)))
         self.hosts = [fresh("host") for _ in range(WORKERS)]
         self.resolver = Resolver(programs.port())

@@ -149,8 +149,8 @@ impl Directory {
         self.path.join(TOKEN)
     }
 
-    /// Returns the path of the token that HTTP writes need in a secure cluster. Creates the file if it does not exist.
-    pub(super) fn http_token_path(&self) -> io::Result<PathBuf> {
+    /// Returns the path of the token that HTTP requests need in a secure cluster. Creates the file if it does not exist.
+    pub fn http_token_path(&self) -> io::Result<PathBuf> {
         let file = self.path.join(HTTP_TOKEN);
         match private_file(&file) {
             Ok(mut new) => writeln!(new, "{:032x}", rand::random::<u128>())?,

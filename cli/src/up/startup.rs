@@ -38,8 +38,7 @@ impl Up {
             let Some(address) = serving else { return Ok(()) };
             self.print_line(format!("web page: http://{address}/"))?;
             let Some(token) = self.cluster.http_token()? else { return Ok(()) };
-            return self
-                .print_line(format!("to use the page's controls, open http://{address}/#token={token}"));
+            return self.print_line(format!("to log in to the page, open http://{address}/#token={token}"));
         }
         // Bootstrap needs every seed, but after that a majority is enough. A resumed cluster has usually bootstrapped.
         let is_bootstrapped = with_leader >= quorum || self.resumed && running.len() >= quorum;

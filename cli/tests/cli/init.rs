@@ -8,8 +8,9 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use coterie_local_cluster::{NodeProcess, free_base_port};
+use coterie_local_cluster::{NodeProcess, Tail, free_base_port};
 
+use crate::common::http::http_request;
 use crate::common::{TestCluster, command, unique_ip, wait_until};
 
 const THREE_SEEDS: &str = "init 10.0.0.1=a 10.0.0.2=b 10.0.0.3=c --operator alice";
@@ -105,7 +106,7 @@ fn start(bundle: &Path, role: &str) -> NodeProcess {
     let mut node = command();
     node.current_dir(bundle)
         .arg(role)
-        .env("COTERIE_LOG_FILE", "none")
+        .env("COTERIE_LOG_FILE", "node.log")
         .stdin(Stdio::null())
         .stdout(Stdio::null());
     let ip = unique_ip();
@@ -136,6 +137,15 @@ fn settings_of_the_bundles_give_the_recommended_set_up() {
     assert!(text(&run_at(home, "members")).contains("no seed list"));
     assert!(install_operator(home, "cluster").status.success());
     wait_until("the peer", || text(&run_at(home, "members")).contains("name=web-1 zone=a"));
+
+    let log = Tail::from_start(&home.join(format!("cluster/seed-{ip}/node.log"))).events();
+    let page = log.iter().find(|it| it.event == "LISTENING").unwrap().get("http").parse().unwrap();
+    let token = fs::read_to_string(home.join("cluster/operator/operator.token")).unwrap();
+    for (path, text) in [("/page/login", "alice"), ("/v1/members", "web-1")] {
+        assert_eq!(http_request(page, &format!("GET {path} HTTP/1.1"), "").0, 403, "{path}");
+        let head = format!("GET {path} HTTP/1.1\r\nCoterie-Token: {}", token.trim());
+        wait_until(path, || matches!(http_request(page, &head, ""), (200, _, body) if body.contains(text)));
+    }
 
     let mut socket = UnixStream::connect(home.join("cluster/peer/peer.sock")).unwrap();
     let (body, mut answer) = (r#"{"service": "web", "port": 80}"#, String::new());

@@ -91,13 +91,14 @@ fn revoke_command_waits_for_leases() {
 }
 
 #[test]
-fn http_writes_and_proxied_reads_need_the_token() {
+fn http_writes_and_reads_need_the_token() {
     let mut cluster = TestCluster::form_secure_with(1, 1, &["--http", "0"]);
     let seed = http_address(&cluster, 0);
     let peer = http_address(&cluster, 1);
     for at in [seed, peer] {
-        wait_until("a local read", || get(at, "/v1/members").0 == 200);
+        wait_until("a read with the token", || get(at, "/v1/members").0 == 200);
         assert_eq!(http_request(at, "GET /v1/members HTTP/1.1\r\nX-Forwarded-For: 10.0.0.9", "").0, 403);
+        assert_eq!(http_request(at, "GET /v1/members HTTP/1.1", "").0, 403);
         assert_eq!(http_request(at, "POST /v1/leave HTTP/1.1", "").0, 403);
     }
     let token = cluster.path().join("http.token");

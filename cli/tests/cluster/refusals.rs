@@ -73,12 +73,12 @@ fn login_of_the_page_logs_only_a_wrong_token() {
     let join_token = fs::read_to_string(cluster.path().join("join.token")).unwrap();
     let signed = format!("\r\nVia: proxy\r\nCoterie-Token: {}", join_token.trim());
     for (headers, status, text) in [
-        ("", 200, r#"{"login":null,"is_rejected":false}"#),
+        ("", 403, r#""accepts":["write"]"#),
         ("\r\nVia: proxy", 403, r#""accepts":["write"]"#),
         ("\r\nVia: proxy\r\nAuthorization: Bearer sso\r\nCoterie-Token: present", 200, "read and write"),
         // Each of the following is a denial.
         ("\r\nVia: proxy\r\nCoterie-Token: wrong", 403, "token_needed"),
-        ("\r\nAuthorization: Bearer wrong", 200, r#"{"login":null,"is_rejected":true}"#),
+        ("\r\nAuthorization: Bearer wrong", 403, "token_needed"),
         (&signed, 403, "only a seed"),
     ] {
         let (answered, head, body) = login(headers);

@@ -41,9 +41,9 @@ fn secure_cluster_needs_the_token_on_the_consul_port() {
             ("?token=wrong", "Accept: */*", false),
             ("", "Accept: */*", false),
         ] {
-            let proxied = format!("GET /v1/catalog/nodes{query} HTTP/1.1\r\nVia: proxy\r\n{header}");
+            let read = format!("GET /v1/catalog/nodes{query} HTTP/1.1\r\n{header}");
             let write = format!("PUT /v1/kv/a{query} HTTP/1.1\r\n{header}");
-            for (request, success) in [(proxied, 200), (write, ADMITTED)] {
+            for (request, success) in [(read, 200), (write, ADMITTED)] {
                 let (status, _, body) = http_request(at, &request, "");
                 assert_eq!(status, if is_valid { success } else { 403 }, "{request}");
                 assert_eq!(body.contains("X-Consul-Token"), !is_valid, "{body}");

@@ -11,7 +11,7 @@ use std::net::{SocketAddr, TcpStream};
 use coterie_common::net::ports;
 use serde_json::Value;
 
-use crate::common::http::{get, send};
+use crate::common::http::{get, login, send};
 use crate::common::{LONG_TIMEOUTS, TestCluster, wait_until};
 
 /// The options of every node. There is no `--http`.
@@ -81,7 +81,7 @@ impl Answer {
 
 /// Sends a read of `/v1/ROUTE`, and returns its connection.
 fn begin(at: SocketAddr, route: &str) -> TcpStream {
-    send(at, &format!("GET /v1/{route} HTTP/1.1\r\nConnection: close"), "")
+    send(at, &format!("GET /v1/{route} HTTP/1.1\r\nConnection: close{}", login(at)), "")
 }
 
 fn finish(mut connection: TcpStream) -> Answer {

@@ -121,7 +121,8 @@ pub(super) fn watch(fixture: &mut Fixture, name: &str) {
 pub(super) fn events(fixture: &mut Fixture, name: &str) {
     let drained = fixture.member("drained").json();
     let streams = fixture.servers().into_iter().map(|node| {
-        let stream = BufReader::new(client::send(fixture.http(node), &format!("{name} HTTP/1.1"), ""));
+        let at = fixture.http(node);
+        let stream = BufReader::new(client::send(at, &format!("{name} HTTP/1.1{}", client::login(at)), ""));
         let data = |line: String| serde_json::from_str::<Value>(line.strip_prefix("data: ")?).ok();
         let mut events = stream.lines().map(Result::unwrap).filter_map(data);
         let view = events.next().unwrap();

@@ -196,12 +196,12 @@ fn election_routes_need_a_view_but_no_seed() {
 }
 
 #[test]
-fn proxied_election_request_needs_a_token_in_a_secure_cluster() {
+fn election_request_needs_a_token_in_a_secure_cluster() {
     let cluster = TestCluster::form_secure_with(1, 1, &["--http", "0"]);
     for at in [0, 1].map(|node| http_address(&cluster, node)) {
         for path in ["/v1/elections", "/v1/elections/jobs"] {
-            wait_until("a local read", || get(at, path).0 == 200);
-            assert_eq!(http_request(at, &format!("GET {path} HTTP/1.1\r\nVia: proxy"), "").0, 403);
+            wait_until("a read with the token", || get(at, path).0 == 200);
+            assert_eq!(http_request(at, &format!("GET {path} HTTP/1.1"), "").0, 403);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use socket2::{Domain, Socket, Type};
 
-use crate::common::http::{get, http_address, http_request};
+use crate::common::http::{get, http_address, http_request, login};
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, unique_ip, wait_until};
 
 /// Binds a port without listening. A node can still bind it, but the kernel gives it to nobody else.
@@ -30,9 +30,11 @@ fn monitor_port_of_secure_cluster_serves_three_paths_without_addresses() {
     let peer = cluster.add_peer();
     let member = cluster.address(peer).to_string();
     let api = http_address(&cluster, 0);
-    wait_until("the leader in a local scrape", || get(api, "/metrics").2.contains(&member));
-    let proxied = http_request(api, "GET /metrics HTTP/1.1\r\nX-Forwarded-For: 10.0.0.9", "").2;
-    for metrics in [get(monitor, "/metrics").2, proxied] {
+    let scrape = format!("GET /metrics HTTP/1.1{}", login(api));
+    wait_until("the leader in a scrape with the token", || {
+        http_request(api, &scrape, "").2.contains(&member)
+    });
+    for metrics in [get(monitor, "/metrics").2, get(api, "/metrics").2] {
         assert!(metrics.contains("coterie_election_leader{election=\"jobs\"} 1"), "{metrics}");
         assert!(!metrics.contains(&cluster.ip.to_string()) && !metrics.contains("hidden"), "{metrics}");
     }

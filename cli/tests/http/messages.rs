@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use serde_json::{Value, json};
 
-use crate::common::http::{cluster, get, http_address, json, member_count, send};
+use crate::common::http::{cluster, get, http_address, json, login, member_count, send};
 use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, wait_until};
 
 const MIB: usize = 1 << 20;
@@ -19,7 +19,7 @@ struct Client {
 impl Client {
     /// Opens a stream with `id` as `Last-Event-ID`. HTTP/1.0 keeps chunk headers out of the lines.
     fn open(peer: SocketAddr, id: &str) -> Self {
-        let request = format!("GET /v1/messages HTTP/1.0\r\nLast-Event-ID: {id}");
+        let request = format!("GET /v1/messages HTTP/1.0\r\nLast-Event-ID: {id}{}", login(peer));
         let mut client =
             Client { lines: BufReader::new(send(peer, &request, "")).lines(), id: id.to_owned() };
         let head = client.block().join("\n");
@@ -203,7 +203,7 @@ fn secure_peer_streams_within_the_rules_for_reads() {
     }
     drop(clients);
     wait_until("a free place", || {
-        BufReader::new(send(peer, "HEAD /v1/messages HTTP/1.1", ""))
+        BufReader::new(send(peer, &format!("HEAD /v1/messages HTTP/1.1{}", login(peer)), ""))
             .lines()
             .next()
             .unwrap()

@@ -1,5 +1,6 @@
 //! Tests of the HTTP API and the hooks.
 
+mod access;
 pub(crate) mod backend;
 pub(crate) mod candidates;
 mod elections;
@@ -321,7 +322,7 @@ fn metrics_are_served_and_slow_requests_time_out() {
             http_request(at, "GET /metrics HTTP/1.1\r\nAccept: application/openmetrics-text", "");
         assert!(head.contains("application/openmetrics-text") && text.ends_with("# EOF\n"), "{head}{text}");
     }
-    let half_body = "POST /v1/broadcast HTTP/1.1\r\nHost: here\r\nContent-Length: 5\r\n\r\nhel";
+    let half_body = "POST /v1/broadcast HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\n\r\nhel";
     let slow = ["GET /health HTTP/1.1\r\nHo", half_body].map(|half| {
         let mut slow = TcpStream::connect(http_address(&cluster, 1)).unwrap();
         slow.set_read_timeout(Some(DEADLINE)).unwrap();

@@ -54,6 +54,6 @@ fn health_checks_accept_head_and_options() {
 fn doubled_slash_is_routed_and_still_needs_the_token() {
     let cluster = TestCluster::form_secure_with(1, 1, &["--http", "0"]);
     let at = http_address(&cluster, 0);
-    wait_until("a local read", || get(at, "//v1/members?tag=a=b").2 == "[]");
-    assert_eq!(http_request(at, "GET //v1/members HTTP/1.1\r\nX-Forwarded-For: 10.0.0.9", "").0, 403);
+    wait_until("a read with the token", || get(at, "//v1/members?tag=a=b").2 == "[]");
+    assert_eq!(http_request(at, "GET //v1/members HTTP/1.1", "").0, 403);
 }

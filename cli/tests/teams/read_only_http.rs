@@ -12,13 +12,13 @@ use crate::common::{TestCluster, command, wait_until};
 
 const READ_ONLY: &str = "this token allows only reads; a write needs the token from --http-token";
 
-/// Returns the head of a request through a proxy. In a secure cluster, such a read needs a token.
-fn proxied(request: &str, token: &str) -> String {
-    format!("{request} HTTP/1.1\r\nVia: proxy\r\nAuthorization: Bearer {token}")
+/// Returns the head of a request with `token`.
+fn with_token(request: &str, token: &str) -> String {
+    format!("{request} HTTP/1.1\r\nAuthorization: Bearer {token}")
 }
 
 fn status(at: SocketAddr, request: &str, token: &str) -> u16 {
-    http_request(at, &proxied(request, token), "").0
+    http_request(at, &with_token(request, token), "").0
 }
 
 /// Checks that the read token allows no method but `GET` on any documented path.
@@ -28,7 +28,7 @@ fn check_documented_writes(at: SocketAddr) {
         let path = path.replace(['{', '}'], "");
         for method in item.as_object().unwrap().keys().filter(|method| *method != "get") {
             let request = format!("{} {path}", method.to_uppercase());
-            let (status, _, body) = http_request(at, &proxied(&request, "reader"), "");
+            let (status, _, body) = http_request(at, &with_token(&request, "reader"), "");
             assert!(status == 403 && body.contains(READ_ONLY), "{request}: {status} {body}");
         }
     }
@@ -51,7 +51,7 @@ fn http_read_token_allows_only_reads() {
                 [200, 200, 403]
             );
         }
-        let stream = BufReader::new(send(api, &proxied("GET /v1/events", "reader"), ""));
+        let stream = BufReader::new(send(api, &with_token("GET /v1/events", "reader"), ""));
         assert_eq!(stream.lines().next().unwrap().unwrap(), "HTTP/1.1 200 OK");
         check_documented_writes(api);
         let refusal = |head: &str| {
@@ -60,10 +60,10 @@ fn http_read_token_allows_only_reads() {
         };
         let named = if node == 0 { r#","named""# } else { "" };
         assert_eq!(
-            refusal(&proxied("GET /v1/members", "reade")),
+            refusal(&with_token("GET /v1/members", "reade")),
             format!(r#""token_needed" ["write","read"{named}]"#)
         );
-        assert_eq!(refusal(&proxied("POST /v1/broadcast", "reader")), r#""read_only_token" ["write"]"#);
+        assert_eq!(refusal(&with_token("POST /v1/broadcast", "reader")), r#""read_only_token" ["write"]"#);
         assert_eq!(
             refusal("POST /v1/broadcast HTTP/1.1\r\nOrigin: http://other"),
             r#""cross_origin" ["write"]"#
@@ -77,10 +77,10 @@ fn http_read_token_allows_only_reads() {
         }
     }
     let api = http_address(&cluster, 1);
-    assert_eq!(http_request(api, &proxied("POST /v1/broadcast", "writer"), "hello").0, 202);
+    assert_eq!(http_request(api, &with_token("POST /v1/broadcast", "writer"), "hello").0, 202);
     assert_eq!(status(api, "GET /v1/messages", "reade"), 403);
     for token in ["reader", "writer"] {
-        let stream = BufReader::new(send(api, &proxied("GET /v1/messages", token), ""));
+        let stream = BufReader::new(send(api, &with_token("GET /v1/messages", token), ""));
         assert_eq!(stream.lines().next().unwrap().unwrap(), "HTTP/1.1 200 OK");
     }
     fs::write(&read, "renewed").unwrap();

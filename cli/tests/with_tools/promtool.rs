@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::Stdio;
 
-use crate::common::http::{get, http_address, http_request};
+use crate::common::http::{get, http_address, http_request, login};
 use crate::common::{TestCluster, wait_until};
 use crate::tool;
 
@@ -29,7 +29,7 @@ fn local_and_remote_metrics_pass_promtool() {
             text.contains("coterie_members 1\n") && text.contains("{election=\"jobs\"")
         });
         check_metrics(&get(at, "/metrics").2);
-        check_metrics(&http_request(at, "GET /metrics HTTP/1.1\r\nX-Forwarded-For: 10.0.0.9", "").2);
+        check_metrics(&http_request(at, &format!("GET /metrics HTTP/1.1{}", login(at)), "").2);
     }
 }
 

@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import json
 import os
+import pathlib
 import select
 import signal
 import subprocess
@@ -20,6 +21,8 @@ from test_member import DEADLINE, ROOT, Nodes, first
 
 import coterie.aio
 from coterie import wire
+
+READ_TOKEN = "the-read-token-of-the-tests"
 
 
 async def until(condition, what):
@@ -211,7 +214,11 @@ class ClusterTest(unittest.TestCase):
         cls.addClassCleanup(cls.nodes.stop)
         cls.token = cls.nodes.token if cls.is_secure else None
         cls.http = f"127.0.0.1:{cls.nodes._reserve_port()}"
-        cls.nodes.peer("--http", cls.http, "--tag", "name=rust", "--campaign", "held", *cls.peer_options)
+        options = ["--http", cls.http]
+        if cls.is_secure:
+            pathlib.Path(cls.nodes.directory.name, "read.token").write_text(READ_TOKEN)
+            options += ["--http-read-token", f"{cls.nodes.directory.name}/read.token"]
+        cls.nodes.peer(*options, "--tag", "name=rust", "--campaign", "held", *cls.peer_options)
         cls.watcher = coterie.join(seeds=cls.nodes.seeds, token=cls.token, timeout=DEADLINE)
         cls.addClassCleanup(cls.watcher.leave)
         wait_until(lambda: len(cls.watcher.view()) == 2, "the Rust peer to join")
@@ -259,7 +266,7 @@ class ClusterTest(unittest.TestCase):
     @classmethod
     def get(cls, path):
         """Returns the Rust peer's answer."""
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-            f"http://{cls.http}{path}", timeout=DEADLINE
-        ) as response:
+        headers = {"Authorization": f"Bearer {READ_TOKEN}"} if cls.is_secure else {}
+        request = urllib.request.Request(f"http://{cls.http}{path}", headers=headers)
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=DEADLINE) as response:
             return json.load(response)

@@ -1,6 +1,6 @@
 # An application with a peer as its sidecar, for a secure cluster. The Secret coterie-join holds config.csv and
 # join.token; docs/operate/kubernetes.md creates it.
-# Replace both images. The application uses the HTTP API at /run/coterie/peer.sock, or at http://127.0.0.1:8080.
+# Replace both images. The application uses the HTTP API at /run/coterie/peer.sock.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -57,13 +57,10 @@ spec:
             - {name: COTERIE_CONFIG, value: /etc/coterie/config.csv}
             - {name: COTERIE_TOKEN_FILE, value: /etc/coterie/join.token}
             - {name: COTERIE_TAG, value: "name=$(POD_NAME),zone=$(POD_ZONE),role=web"}
-            - {name: COTERIE_HTTP, value: "127.0.0.1:8080"}
             - {name: COTERIE_SOCKET, value: /run/coterie/peer.sock}
             - {name: COTERIE_STATE_DIR, value: /var/lib/coterie-peer/state}
             # Answer DNS queries such as web.service.coterie on 127.0.0.1.
             - {name: COTERIE_DNS, value: "8600"}
-            # Accept `coterie drain` from other hosts. It still needs an operator's token or a seed's key.
-            - {name: COTERIE_ACCEPT_CHANGES_FROM, value: anywhere}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
             - {name: COTERIE_MESSAGES, value: "0"}
             # This has an effect only if the seeds grant no leases, as with the chart's default values.

@@ -51,7 +51,6 @@ spec:
             - {name: COTERIE_TAG, value: "name=$(POD_NAME)"}
             - {name: COTERIE_SERVICE, value: "shop:8000"}
             - {name: COTERIE_HEALTH_CHECK, value: tcp}
-            - {name: COTERIE_HTTP, value: "127.0.0.1:8080"}
             - {name: COTERIE_SOCKET, value: /run/coterie/peer.sock}
             - {name: COTERIE_STATE_DIR, value: /var/lib/coterie-peer/state}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
@@ -135,7 +134,6 @@ spec:
             - {name: COTERIE_TAG, value: "name=$(POD_NAME)"}
             - {name: COTERIE_SERVICE, value: "billing:8000"}
             - {name: COTERIE_HEALTH_CHECK, value: tcp}
-            - {name: COTERIE_HTTP, value: "127.0.0.1:8080"}
             - {name: COTERIE_SOCKET, value: /run/coterie/peer.sock}
             - {name: COTERIE_STATE_DIR, value: /var/lib/coterie-peer/state}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}

@@ -17,8 +17,8 @@ pub(crate) struct ConsulArgs {
     ///
     /// A bare port, such as 8500, binds to 127.0.0.1. Port 0 picks a free port, which the LISTENING log event reports.
     /// The port does not need --http, but has its access rules and uses --http-token, --http-read-token, --http-cert and
-    /// --http-key. In a secure cluster, any other than a loopback address needs --http-cert. With a scheme, as in
-    /// `http://127.0.0.1:8500`, a loopback address serves plain HTTP despite --http-cert.
+    /// --http-key. Any other than a loopback address needs --http-cert, or --insecure in a cluster without keys. With a
+    /// scheme, as in `http://127.0.0.1:8500`, a loopback address serves plain HTTP despite --http-cert.
     #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_CONSUL", value_parser = parse_listener)]
     #[arg(help_heading = "Consul")]
     consul: Option<Listener>,

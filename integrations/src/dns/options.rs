@@ -3,13 +3,14 @@
 use std::net::{IpAddr, SocketAddr};
 
 use clap::Args;
-use coterie_common::net::{Authenticator, Failure};
+use coterie_common::net::Failure;
 use ipnet::IpNet;
 
 #[cfg(feature = "dns")]
 use super::DnsServer;
 use super::preference::Preference;
 use crate::listen_address::parse_listen_address;
+use crate::security::Security;
 
 /// The default of `--dns-domain`.
 pub(super) const DEFAULT_DOMAIN: &str = "coterie";
@@ -26,8 +27,8 @@ pub(crate) struct DnsArgs {
     /// Answer DNS queries for services, members and leaders, over UDP and TCP [default: off]
     ///
     /// The names are NAME.service.coterie, NAME.member.coterie and NAME.leader.coterie. A bare port, such as 8600,
-    /// binds to 127.0.0.1. Port 0 picks a free port, which the LISTENING log event reports. In a secure cluster, any
-    /// other than a loopback address needs --dns-allow.
+    /// binds to 127.0.0.1. Port 0 picks a free port, which the LISTENING log event reports. Any other than a
+    /// loopback address needs --dns-allow, or --insecure in a cluster without keys.
     #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_DNS", value_parser = parse_listen_address)]
     #[arg(help_heading = "DNS")]
     dns: Option<SocketAddr>,
@@ -102,13 +103,11 @@ impl DnsArgs {
     }
 
     /// Starts the server if `--dns` is set. It answers SERVFAIL until it follows a node.
-    pub(crate) fn start(&self, auth: &Authenticator, datacenter: &str) -> Result<Option<DnsServer>, Failure> {
+    pub(crate) fn start(&self, security: Security, datacenter: &str) -> Result<Option<DnsServer>, Failure> {
         let Some(at) = self.dns else { return Ok(None) };
-        if auth.is_secure() && !at.ip().is_loopback() && self.dns_allow.is_empty() {
-            return Err(Failure::usage(format!(
-                "--dns {at}: DNS is not authenticated, so a secure cluster serves it only on loopback; use \
-                 --dns-allow to name the networks that may read the members' addresses"
-            )));
+        if self.dns_allow.is_empty() {
+            let remedy = "use --dns-allow to name the networks that may read the members' addresses";
+            security.check_unprotected(("--dns", at), "DNS is not authenticated", remedy)?;
         }
         let settings = Settings {
             domain: self.dns_domain.clone(),

@@ -4,26 +4,31 @@
 //! |---|---|
 //! | write, with `--http-token` | with that token |
 //! | write, without it | insecure cluster: if local. Secure cluster: never |
-//! | read under `/v1/`, secure cluster | if local, or with the token of `--http-token` or `--http-read-token`. On a seed, also with a named token |
+//! | read under `/v1/`, secure cluster | with the token of `--http-token` or `--http-read-token`. On a seed, also with a named token |
+//! | read under `/v1/`, insecure cluster | always |
 //! | any other read | always, but with members' addresses only if a read under `/v1/` is allowed |
 //! | on `--socket` | reads, registrations and candidates, without a token. No other write |
 //!
 //! A request is a write unless its method is safe, so no `GET` route may change or hold anything. The token of
 //! `--http-read-token` never allows a write, not even a local one.
 //!
-//! A request is *local* if it comes from this host over plain HTTP and has no forwarding header. A proxy need not add
-//! such a header, so in a secure cluster being local never allows a write. A proxy that passes TLS through cannot add
-//! one, so no HTTPS request is local.
+//! Unless the node runs with `--insecure`, an insecure cluster has two more rules. A port beyond the loopback has the
+//! rules of a secure cluster. On the loopback, a request without a token must name this server as `localhost` or by an IP
+//! address, because any web site can point its own DNS name at this host.
+//!
+//! A request is *local* if it comes from this host over plain HTTP and has no forwarding header. Every user of the host
+//! can send one, so a local request over TCP has no rights in a secure cluster.
 //!
 //! A browser sends requests for any page that it shows, so a write must not come from another site. Without a token,
-//! the `Origin` header must name this server by its IP address, because a DNS name can be pointed at this host.
+//! the `Origin` header must name this server as `localhost` or by its IP address.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
 use coterie_common::access::denials::Denial;
@@ -32,11 +37,13 @@ use subtle::ConstantTimeEq;
 
 use crate::http::candidates::is_candidate_path;
 use crate::http::client::is_forwarded;
+use crate::http::long_reads::{secret_removed, serve_until};
 use crate::http::named_reader::NamedReader;
 use crate::http::problem::{Code, CodedProblem, Problem, TokenKind};
 use crate::http::refusals::{Cause, is_from_browser};
 use crate::http::reload::OptionFile;
 use crate::http::state::HttpState;
+use crate::security::Security;
 
 /// The header that carries the token if a proxy uses `Authorization` for its own login.
 pub(crate) const TOKEN_HEADER: &str = "coterie-token";
@@ -61,6 +68,8 @@ pub(crate) struct Endpoints {
     pub(crate) local: IpAddr,
     pub(crate) remote: IpAddr,
     pub(crate) port: Port,
+    /// The rules of the listener.
+    pub(crate) security: Security,
 }
 
 impl Endpoints {
@@ -73,13 +82,6 @@ impl Endpoints {
     fn are_on_one_host(self) -> bool {
         self.remote.to_canonical().is_loopback() || self.remote == self.local
     }
-}
-
-/// Whether the cluster authenticates its nodes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Security {
-    Insecure,
-    Secure,
 }
 
 /// The node's current tokens, each with one or two secrets on separate lines.
@@ -153,6 +155,11 @@ fn signed_token(request: &Parts) -> Option<Token> {
     sent_tokens(request).find_map(|sent| sent.parse().ok())
 }
 
+/// Returns the request's token from `coterie token`, if the cluster has keys that could have signed it.
+fn token_to_verify(request: &Parts) -> Option<Token> {
+    signed_token(request).filter(|_| security_of(request) == Security::Secure)
+}
+
 /// Whether `sent` is a secret of `token`. Each comparison takes constant time.
 pub(super) fn is_secret_of(sent: &str, token: &str) -> bool {
     token.lines().any(|secret| sent.as_bytes().ct_eq(secret.as_bytes()).into())
@@ -218,11 +225,10 @@ fn check_write(request: &Parts, tokens: Tokens<'_>, security: Security) -> Resul
             Code::TokenNeeded,
             "missing or wrong token; send the token from --http-token as `Authorization: Bearer TOKEN`",
         )),
-        None if security == Security::Secure => Err((
-            Code::TokenNeeded,
-            "in a secure cluster a write needs a token; start this node with --http-token",
-        )),
-        None if is_local(request) => Ok(()),
+        None if security.needs_token() => {
+            Err((Code::TokenNeeded, "a write needs a token; start this node with --http-token"))
+        }
+        None if is_local(request) => check_host(request, security),
         None => Err((
             Code::TokenNeeded,
             "a write from another host, through a proxy or over HTTPS needs a token; start this node with --http-token",
@@ -232,26 +238,43 @@ fn check_write(request: &Parts, tokens: Tokens<'_>, security: Security) -> Resul
 
 /// Checks a read of the members. The error says what the client must supply.
 fn check_members_read(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), Refusal> {
-    match tokens.write {
-        _ if security == Security::Insecure || is_local(request) => Ok(()),
-        Some(token) if has_token(request, token) => Ok(()),
-        _ if tokens.read.is_some_and(|token| has_token(request, token)) => Ok(()),
-        _ if tokens.read.is_some() => Err((
-            Code::TokenNeeded,
-            "in a secure cluster a read through a proxy or over HTTPS needs a token; send the token from \
-             --http-read-token as `Authorization: Bearer TOKEN`",
-        )),
-        Some(_) => Err((
-            Code::TokenNeeded,
-            "in a secure cluster a read through a proxy or over HTTPS needs a token; send the token from \
-                        --http-token as `Authorization: Bearer TOKEN`",
-        )),
-        None => Err((
-            Code::TokenNeeded,
-            "in a secure cluster a read through a proxy or over HTTPS needs a token; start this node with \
-                     --http-token",
-        )),
+    let has_any = [tokens.write, tokens.read].into_iter().flatten().any(|token| has_token(request, token));
+    if has_any || (is_on_socket(request) && is_local(request)) {
+        return Ok(());
     }
+    if !security.needs_token() {
+        return check_host(request, security);
+    }
+    let reason = match (tokens.read, tokens.write) {
+        (Some(_), _) => {
+            "a read needs a token; send the token from --http-read-token as `Authorization: Bearer TOKEN`"
+        }
+        (None, Some(_)) => {
+            "a read needs a token; send the token from --http-token as `Authorization: Bearer TOKEN`"
+        }
+        (None, None) => "a read needs a token; start this node with --http-read-token or --http-token",
+    };
+    Err((Code::TokenNeeded, reason))
+}
+
+/// Checks the `Host` of a request without a token. A browser always sends that header, so a request may omit it.
+fn check_host(request: &Parts, security: Security) -> Result<(), Refusal> {
+    if security == Security::Insecure || request.headers.get_all(HOST).iter().all(is_ip_or_localhost) {
+        return Ok(());
+    }
+    Err((
+        Code::UnknownHost,
+        "without a token, the Host header must be localhost or an IP address; use such a URL, or the token of \
+         --http-token",
+    ))
+}
+
+/// Whether no web site can control the address of `host`, which may have a port.
+fn is_ip_or_localhost(host: &HeaderValue) -> bool {
+    Authority::try_from(host.as_bytes()).is_ok_and(|authority| {
+        let name = authority.host();
+        name.eq_ignore_ascii_case("localhost") || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+    })
 }
 
 /// Checks a read. The error says what the client must supply.
@@ -268,12 +291,16 @@ type Check = fn(&Parts, Tokens<'_>, Security) -> Result<(), Refusal>;
 
 /// Runs `check` with the node's current tokens.
 fn run_check(check: Check, request: &Parts, shared: &HttpState) -> Result<(), Refusal> {
-    let security = if shared.options.auth.is_secure() { Security::Secure } else { Security::Insecure };
     let [write, read] = [&shared.options.token, &shared.options.read_token]
         .map(|token| token.as_ref().map(|token| token.borrow().clone()));
     let tokens = Tokens { write: write.as_deref(), read: read.as_deref() };
     // The monitoring port is not encrypted, so it gives clients no reason to send the token.
-    check(request, if is_monitor(request) { Tokens::default() } else { tokens }, security)
+    check(request, if is_monitor(request) { Tokens::default() } else { tokens }, security_of(request))
+}
+
+/// Returns the rules of the listener at which the request has arrived.
+fn security_of(request: &Parts) -> Security {
+    request.extensions.get::<Endpoints>().map_or(Security::Secure, |ends| ends.security)
 }
 
 fn is_monitor(request: &Parts) -> bool {
@@ -293,7 +320,7 @@ impl FromRequestParts<HttpState> for MaySeeMembers {
         if is_monitor(request) || sent_tokens(request).next().is_none() {
             return Ok(MaySeeMembers(false));
         }
-        let cause = match signed_token(request).and_then(|token| shared.node.check_token(token)) {
+        let cause = match token_to_verify(request).and_then(|token| shared.node.check_token(token)) {
             None => "the token is wrong".to_owned(),
             Some(check) => match check.await {
                 Ok(()) => return Ok(MaySeeMembers(true)),
@@ -329,7 +356,18 @@ pub(crate) async fn authorize(
     let check = if request.method.is_safe() { check_read } else { check_write };
     let Err(refusal) = run_check(check, &request, &shared) else {
         let is_program = !is_from_browser(&request);
-        let response = next.run(Request::from_parts(request, body)).await;
+        let is_read_by_token =
+            request.method.is_safe() && check(&request, Tokens::default(), security_of(&request)).is_err();
+        let removed = is_read_by_token.then(|| {
+            let sent: Vec<String> = sent_tokens(&request).map(str::to_owned).collect();
+            let files = shared.options.token.iter().chain(&shared.options.read_token).cloned().collect();
+            secret_removed(files, move |secrets: &str| sent.iter().any(|it| is_secret_of(it, secrets)))
+        });
+        let response = next.run(Request::from_parts(request, body));
+        let response = match removed {
+            Some(removed) => serve_until(removed, response).await?,
+            None => response.await,
+        };
         // A route refuses what the scope of the peer's own token excludes, for example.
         if is_program && response.status() == StatusCode::FORBIDDEN {
             shared.refusals.record(Cause::MissingRight);
@@ -342,7 +380,7 @@ pub(crate) async fn authorize(
     }
     if request.method.is_safe()
         && !is_monitor(&request)
-        && let Some(token) = signed_token(&request)
+        && let Some(token) = token_to_verify(&request)
     {
         let reader = NamedReader { node: shared.node, token, denial: denial_of(&request, refusal.1) };
         return Ok(Box::pin(reader.serve(next.run(Request::from_parts(request, body)))).await?);
@@ -354,16 +392,19 @@ pub(crate) async fn authorize(
 
 /// Returns the answer to a refused request, with the tokens that the node would accept.
 fn explain(request: &Parts, shared: &HttpState, (code, reason): Refusal) -> CodedProblem {
-    let (mut detail, mut accepts) = (reason.to_owned(), Vec::new());
+    let (mut detail, mut accepts, security) = (reason.to_owned(), Vec::new(), security_of(request));
     if !is_monitor(request) && (!is_on_socket(request) || is_forwarded(&request.headers)) {
         accepts.extend(shared.options.token.is_some().then_some(TokenKind::Write));
     }
     if request.method.is_safe() && !is_monitor(request) {
         accepts.extend(shared.options.read_token.is_some().then_some(TokenKind::Read));
-        if shared.options.role == Role::Seed {
-            detail += "; this seed also accepts a named read-only token";
+        if shared.options.role == Role::Seed && security == Security::Secure {
+            detail += "; this seed also accepts an operator's token or a named read-only token";
             accepts.push(TokenKind::Named);
         }
+    }
+    if matches!(code, Code::UnknownHost) || (security == Security::Exposed && request.method.is_safe()) {
+        detail += security.opt_out();
     }
     CodedProblem { problem: Problem(StatusCode::FORBIDDEN, detail), code: Some(code), accepts: Some(accepts) }
 }
@@ -413,17 +454,13 @@ pub(super) fn is_cross_origin(headers: &HeaderMap) -> bool {
         .to_str()
         .ok()
         .and_then(|origin| origin.strip_prefix("http://").or(origin.strip_prefix("https://")));
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-    let is_ip_or_localhost = |host: &str| {
-        let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-        host.parse::<SocketAddr>().is_ok() || host.parse::<IpAddr>().is_ok() || name == "localhost"
-    };
-    origin.is_none() || origin != host || !host.is_some_and(is_ip_or_localhost)
+    let is_own = |host: &HeaderValue| origin.is_some_and(|origin| host == origin) && is_ip_or_localhost(host);
+    !headers.get(HOST).is_some_and(is_own)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Security::{Insecure, Secure};
+    use super::Security::{Exposed, Insecure, Loopback, Secure};
     use super::*;
 
     #[test]
@@ -432,6 +469,7 @@ mod tests {
             local: "10.0.0.7".parse().unwrap(),
             remote: remote.parse().unwrap(),
             port: Port::Http,
+            security: Secure,
         };
         let are =
             ["127.0.0.1", "::ffff:127.0.0.1", "10.0.0.7", "10.0.0.8"].map(|at| ends(at).are_on_one_host());
@@ -446,6 +484,7 @@ mod tests {
             local: "127.0.0.1".parse().unwrap(),
             remote: remote.parse().unwrap(),
             port: Port::Http,
+            security: Secure,
         };
         let request = Request::builder().uri(path).extension(ends);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
@@ -547,14 +586,34 @@ mod tests {
     }
 
     #[test]
-    fn forwarded_secure_read_needs_the_token() {
-        let forwarded = ("x-forwarded-for", "10.0.0.9");
+    fn local_secure_read_needs_the_token() {
         let allows = |path, headers: &[_], security| {
             check_read(&request("127.0.0.1", path, headers), ONE_TOKEN, security).is_ok()
         };
-        assert!(!allows("/v1/members", &[forwarded], Secure));
-        assert!(allows("/v1/members", &[forwarded, TOKEN], Secure) && allows("/v1/members", &[], Secure));
-        assert!(allows("/metrics", &[forwarded], Secure) && allows("/v1/members", &[forwarded], Insecure));
+        for security in [Secure, Exposed] {
+            assert!(!allows("/v1/members", &[], security) && allows("/v1/members", &[TOKEN], security));
+            assert!(allows("/metrics", &[], security));
+        }
+        assert!(allows("/v1/members", &[], Loopback) && allows("/v1/members", &[], Insecure));
+    }
+
+    #[test]
+    fn keyless_loopback_port_answers_other_names_only_with_a_token() {
+        let allows = |host, security| {
+            let request = request("127.0.0.1", "/v1/members", &[("host", host)]);
+            [check_read, check_write].map(|check| check(&request, Tokens::default(), security).is_ok())
+        };
+        for host in ["localhost", "LocalHost:80", "127.0.0.1", "10.0.0.7:8080", "[::1]", "[::1]:8080"] {
+            assert_eq!(allows(host, Loopback), [true; 2], "{host}");
+        }
+        for host in ["a.example", "a.example:80", "localhost.a.example", "127.0.0.1.a.example:80", "a b"] {
+            assert_eq!([Loopback, Insecure].map(|it| allows(host, it)), [[false; 2], [true; 2]], "{host}");
+        }
+        let named = request("127.0.0.1", "/v1/members", &[("host", "a.example"), TOKEN]);
+        assert!(
+            check_read(&named, ONE_TOKEN, Loopback).is_ok()
+                && check_write(&named, ONE_TOKEN, Loopback).is_ok()
+        );
     }
 
     #[test]

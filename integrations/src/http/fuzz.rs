@@ -18,6 +18,7 @@ use super::long_poll::{if_none_match, parse_wait};
 use super::members::RequiredTags;
 use super::proxies;
 use crate::message_history::MessageHistory;
+use crate::security::Security;
 
 /// The node's token.
 const TOKEN: &str = "secret";
@@ -70,8 +71,12 @@ pub fn http_request(head: &str, body: &[u8]) {
 pub(crate) fn request_of(head: &str) -> Option<Request> {
     let mut lines = head.lines();
     let ip = Ipv4Addr::LOCALHOST.into();
-    let mut request =
-        Request::get(lines.next()?).extension(Endpoints { local: ip, remote: ip, port: Port::Http });
+    let mut request = Request::get(lines.next()?).extension(Endpoints {
+        local: ip,
+        remote: ip,
+        port: Port::Http,
+        security: Security::Loopback,
+    });
     for (name, value) in lines.filter_map(|line| line.split_once(": ")) {
         request = request.header(name, value);
     }

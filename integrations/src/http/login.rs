@@ -66,7 +66,9 @@ async fn identify(sent: &str, shared: &HttpState) -> Result<Result<Login, Option
             return Ok(Ok(Login { name: name.to_owned(), rights: rights.to_owned() }));
         }
     }
-    let Ok(token) = sent.parse::<Token>() else { return Ok(Err(None)) };
+    let Some(token) = sent.parse::<Token>().ok().filter(|_| shared.options.auth.is_secure()) else {
+        return Ok(Err(None));
+    };
     let Some(check) = shared.node.check_token(token.clone()) else {
         return Ok(Err(Some("only a seed accepts a signed token".to_owned())));
     };

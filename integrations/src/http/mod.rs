@@ -29,6 +29,7 @@ mod history;
 pub(crate) mod instances;
 mod login;
 pub(crate) mod long_poll;
+mod long_reads;
 pub(crate) mod members;
 pub(crate) mod messages;
 pub(crate) mod metrics;

@@ -3,15 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 use coterie_common::access::denials::Denial;
 use coterie_common::{RejectReason, Token};
-use futures_util::StreamExt;
 use tokio::time::sleep;
 
+use crate::http::long_reads::serve_until;
 use crate::http::problem::Problem;
 use crate::node::NodeApi;
 
@@ -30,22 +28,15 @@ impl NamedReader {
     /// Awaits `response` if the token is valid. Ends a long poll or an event stream when the token becomes invalid.
     pub(super) async fn serve(self, response: impl Future<Output = Response>) -> Result<Response, Problem> {
         self.check().await?;
-        let mut ended = Box::pin(async move {
+        let ended = async move {
             loop {
                 sleep(CHECK_INTERVAL).await;
                 if let Err(problem) = self.check().await {
                     return problem;
                 }
             }
-        });
-        let response = tokio::select! {
-            problem = &mut ended => return Err(problem),
-            response = response => response,
         };
-        if response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream") {
-            return Ok(response.map(|body| Body::from_stream(body.into_data_stream().take_until(ended))));
-        }
-        Ok(response)
+        serve_until(ended, response).await
     }
 
     async fn check(&self) -> Result<(), Problem> {

@@ -28,8 +28,8 @@ struct ProblemJson {
     status: u16,
     /// A description of the error for people. Its wording may change between releases.
     detail: String,
-    /// The cause, for programs: `starting`, `token_needed`, `read_only_token` or `cross_origin`. Most errors have none, and
-    /// later releases may add codes.
+    /// The cause, for programs: `starting`, `token_needed`, `read_only_token`, `cross_origin` or `unknown_host`. Most errors
+    /// have none, and later releases may add codes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     code: Option<Code>,
@@ -51,6 +51,8 @@ pub(crate) enum Code {
     ReadOnlyToken,
     /// The request is a write from a page of another site.
     CrossOrigin,
+    /// The request has no token, and names this server by a DNS name.
+    UnknownHost,
 }
 
 /// A kind of token for HTTP requests.
@@ -61,7 +63,7 @@ pub(crate) enum TokenKind {
     Write,
     /// That of `--http-read-token`.
     Read,
-    /// A named read-only token.
+    /// An operator's token or a named read-only token.
     Named,
 }
 

@@ -1,6 +1,6 @@
 //! A cluster of real processes for one test. Each cluster has its own address in 127/8.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use coterie_common::{Address, Role};
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, Tail};
 
-use crate::http::lacks_first_view;
+use crate::http::{TOKEN_FILES, lacks_first_view};
 use crate::{ClusterLogs, DEADLINE, command, program, wait_until};
 
 /// Node options for tests that load a node, or assert that no node is removed. With the default timeouts such a test
@@ -38,6 +38,8 @@ pub struct TestCluster {
     pub seen: Vec<(usize, LogEvent)>,
     /// The address of all nodes.
     pub ip: IpAddr,
+    /// The file with the token for HTTP reads, for each node of a secure cluster that has one.
+    token_files: BTreeMap<usize, PathBuf>,
     _files: tempfile::TempDir,
 }
 
@@ -120,7 +122,7 @@ impl TestCluster {
         let ip = layout.ip;
         let directory = Directory::open(files.path()).expect("no other cluster uses the directory");
         let cluster = Cluster::prepare(directory, layout).expect("the cluster is prepared");
-        TestCluster { cluster, seen: Vec::new(), ip, _files: files }
+        TestCluster { cluster, seen: Vec::new(), ip, token_files: BTreeMap::new(), _files: files }
     }
 
     /// Starts a cluster and waits until all peers are members.
@@ -148,7 +150,7 @@ impl TestCluster {
     /// Starts all nodes and waits until every seed has applied every peer's join, and every node's servers have a view.
     /// A node would otherwise answer a query with too few members, or with 503.
     pub fn start_all(&mut self) {
-        self.cluster.start_all().expect("the processes start");
+        (0..self.cluster.nodes.len()).for_each(|node| self.start(node));
         self.wait_for_all("JOINED", &self.peers());
         self.wait_for_all("LEADER", &self.seeds());
         let seeds = self.seeds();
@@ -169,7 +171,8 @@ impl TestCluster {
         let log = self.whole_log(node);
         let listening = log.iter().rev().find(|event| event.event == "LISTENING").unwrap();
         for (server, path) in [("http", "/v1/members"), ("consul", "/v1/catalog/services")] {
-            if let Ok(address) = listening.get(server).parse() {
+            if listening.get(server).parse::<SocketAddr>().is_ok() {
+                let address = self.server_address(node, server);
                 wait_until("the node's first view", || !lacks_first_view(address, path));
             }
         }
@@ -237,9 +240,36 @@ impl TestCluster {
         process.wait_or_kill(DEADLINE)
     }
 
-    /// Starts a node, unless it is running.
+    /// Starts a node, unless it is running. A secure node that serves HTTP gets a read token, unless it has a token.
     pub fn start(&mut self, index: usize) {
+        if self.cluster.is_alive(index) {
+            return;
+        }
+        let args = self.args_of(index).clone();
+        let is_secure = self.cluster.layout.secure || self.cluster.directory.token_path().exists();
+        let serves_http = ["--http", "--consul"].iter().any(|option| value_of(&args, option).is_some());
+        let own = ["--http-read-token", "--http-token"].iter().find_map(|option| value_of(&args, option));
+        if is_secure && serves_http {
+            let file = self.path().join(own.unwrap_or("reads.token"));
+            // Every release that lacks the option allows local reads.
+            if own.is_none() && self.cluster.layout.program == program() {
+                if !file.exists() {
+                    std::fs::write(&file, "the-read-token-of-the-tests").expect("the directory is writable");
+                }
+                self.args_of(index).push(format!("--http-read-token={}", file.display()));
+            }
+            self.token_files.insert(index, file);
+        }
         self.cluster.start(index).expect("the process starts");
+        *self.args_of(index) = args;
+    }
+
+    /// Returns the options of all nodes that have the role of this one.
+    fn args_of(&mut self, index: usize) -> &mut Vec<String> {
+        match self.cluster.nodes[index].record.role() {
+            Role::Seed => &mut self.cluster.layout.seed_args,
+            Role::Peer => &mut self.cluster.layout.peer_args,
+        }
     }
 
     /// Restarts the first seed with `options`, and waits until it listens.
@@ -254,7 +284,10 @@ impl TestCluster {
     /// Returns the address of a node's `server`, which is `http` or `dns`, from its latest `LISTENING` event.
     pub fn server_address(&self, index: usize, server: &str) -> SocketAddr {
         let log = self.whole_log(index);
-        log.iter().rev().find(|event| event.event == "LISTENING").unwrap().get(server).parse().unwrap()
+        let address =
+            log.iter().rev().find(|event| event.event == "LISTENING").unwrap().get(server).parse().unwrap();
+        TOKEN_FILES.lock().unwrap().insert(address, self.token_files.get(&index).cloned());
+        address
     }
 
     /// Starts one more peer with the layout's present arguments, and waits until it has joined and serves its view.
@@ -280,6 +313,14 @@ impl TestCluster {
     pub fn whole_log(&self, index: usize) -> Vec<LogEvent> {
         Tail::from_start(&self.cluster.nodes[index].record.log).events()
     }
+}
+
+/// Returns the value of `option`, which is the next argument or follows `=`.
+fn value_of<'a>(args: &'a [String], option: &str) -> Option<&'a str> {
+    args.iter().enumerate().find_map(|(index, arg)| match arg.strip_prefix(option)? {
+        "" => args.get(index + 1).map(String::as_str),
+        rest => rest.strip_prefix('='),
+    })
 }
 
 impl ClusterLogs for TestCluster {

@@ -1,13 +1,27 @@
 //! A minimal HTTP client on raw sockets, so that tests see the exact bytes of a response.
 
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::sync::Mutex;
 
 use serde_json::Value;
 
 use crate::DEADLINE;
 #[cfg(feature = "cluster")]
 use crate::TestCluster;
+
+/// The token file of each HTTP port of a secure node. `TestCluster::server_address` fills it.
+pub(crate) static TOKEN_FILES: Mutex<BTreeMap<SocketAddr, Option<PathBuf>>> = Mutex::new(BTreeMap::new());
+
+/// Returns the header that allows a read at `to`, after a line break. It is empty for a node of an insecure cluster.
+pub fn login(to: SocketAddr) -> String {
+    let file = TOKEN_FILES.lock().unwrap().get(&to).cloned().flatten();
+    let secrets = file.and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
+    let secret = secrets.trim_start_matches('\u{feff}').lines().next();
+    secret.map_or_default(|secret| format!("\r\nAuthorization: Bearer {secret}"))
+}
 
 /// Starts a cluster in which every node serves HTTP.
 #[cfg(feature = "cluster")]
@@ -42,9 +56,10 @@ pub fn http_request(to: SocketAddr, head: &str, body: &str) -> (u16, String, Str
     (head.split(' ').nth(1).unwrap().parse().unwrap(), head.to_lowercase(), body.to_owned())
 }
 
-/// Sends a GET request, like [`http_request`].
+/// Sends a GET request, like [`http_request`]. A read under `/v1/` carries the header of [`login`].
 pub fn get(to: SocketAddr, path: &str) -> (u16, String, String) {
-    http_request(to, &format!("GET {path} HTTP/1.1"), "")
+    let login = if path.contains("/v1/") { login(to) } else { String::new() };
+    http_request(to, &format!("GET {path} HTTP/1.1{login}"), "")
 }
 
 /// Sends a GET request that must succeed, and parses the body.

@@ -64,7 +64,7 @@ fn full_port_evicts_idle_connections_except_that_of_renewals() {
     assert_eq!(get(peer, "/ready").0, 200);
     assert!(pool[40..].iter().all(is_open));
 
-    write!(renewals, "{renew} HTTP/1.1\r\nHost: peer\r\n\r\n").unwrap();
+    write!(renewals, "{renew} HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
     let head = read_response(&renewals);
     assert!(head.starts_with("HTTP/1.1 200") && !head.contains("connection: close"), "{head}");
 }
@@ -73,7 +73,7 @@ fn full_port_evicts_idle_connections_except_that_of_renewals() {
 fn slow_requests_leave_connections_for_probes_and_renewals() {
     let (_cluster, [peer]) = form(&[], &[]);
     let (leader, _) = lead(peer, ELECTION);
-    let head = "POST /v1/broadcast HTTP/1.1\r\nHost: peer\r\nContent-Length: 1\r\n\r\n";
+    let head = "POST /v1/broadcast HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\n";
     let mut slow: Vec<TcpStream> = (0..300).map(|_| begin(peer, head)).collect();
     assert!(read_response(&slow[299]).starts_with("HTTP/1.1 503"));
     assert_eq!(get(peer, "/ready").0, 200);
@@ -88,7 +88,7 @@ fn slow_requests_leave_connections_for_probes_and_renewals() {
 fn full_port_evicts_releases_whose_bodies_stall() {
     let (mut cluster, [peer]) = form(&[], &[]);
     wait_until("the peer to be ready", || get(peer, "/ready").0 == 200);
-    let head = "POST /v1/candidates/a/release HTTP/1.1\r\nHost: peer\r\nContent-Length: 2\r\n\r\n";
+    let head = "POST /v1/candidates/a/release HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n";
     // The connections wait in the backlog, so the timeout of the first body does not run while the others connect.
     cluster.pause(1);
     let mut stalled: Vec<TcpStream> = (0..300).map(|_| begin(peer, head)).collect();

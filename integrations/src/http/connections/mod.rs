@@ -43,6 +43,7 @@ use crate::http::problem::Problem;
 use crate::http::registrations::is_report_path;
 use crate::http::server::LeaveRequested;
 use crate::http::{proxies, tls};
+use crate::security::Security;
 use activity::Activity;
 use admission::Admission;
 use table::ConnectionTable;
@@ -82,6 +83,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Server {
     pub(crate) port: Port,
     /// The current TLS configuration, if the listener serves HTTPS.
+    pub(crate) security: Security,
     pub(crate) tls: Option<watch::Receiver<Certificate>>,
     pub(crate) dispatcher: Dispatcher,
 }
@@ -174,7 +176,12 @@ impl RunningServer {
     async fn serve_connection(self: Arc<Self>, stream: TcpStream, activity: Arc<Activity>) {
         // This fails if the connection is already closed.
         let (Ok(here), Ok(remote)) = (stream.local_addr(), stream.peer_addr()) else { return };
-        let ends = Endpoints { local: here.ip(), remote: remote.ip(), port: self.server.port };
+        let ends = Endpoints {
+            local: here.ip(),
+            remote: remote.ip(),
+            port: self.server.port,
+            security: self.server.security,
+        };
         let leave_requested = LeaveRequested::default();
         let mut stream = TimeoutWriter::new(stream);
         stream.set_timeout(Some(WRITE_TIMEOUT));

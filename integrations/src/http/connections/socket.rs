@@ -25,6 +25,7 @@ use crate::http::access::{Endpoints, Port};
 use crate::http::client::Client;
 use crate::http::phase::Dispatcher;
 use crate::http::server::LeaveRequested;
+use crate::security::Security;
 
 /// The mode of a new socket. Connecting needs the permission to write.
 const MODE: u32 = 0o660;
@@ -68,11 +69,11 @@ pub(crate) fn bind(path: &Path) -> Result<BoundSocket, String> {
 }
 
 /// Serves the connections of `listener`. Never returns.
-pub(crate) async fn run(dispatcher: Dispatcher, listener: UnixListener) {
+pub(crate) async fn run(dispatcher: Dispatcher, security: Security, listener: UnixListener) {
     let members = Arc::new(Semaphore::new(WITNESSED_MEMBERS_MAX));
     let serve =
         move |server, stream, activity| serve_connection(server, stream, activity, Arc::clone(&members));
-    Server { port: Port::Socket, tls: None, dispatcher }.serve(|| accept(&listener), serve).await;
+    Server { port: Port::Socket, security, tls: None, dispatcher }.serve(|| accept(&listener), serve).await;
 }
 
 async fn accept(listener: &UnixListener) -> UnixStream {
@@ -106,7 +107,8 @@ async fn serve_connection(
         Err(error) => Client::Unknown(error.to_string().into()),
     };
     let loopback = Ipv4Addr::LOCALHOST.into();
-    let ends = Endpoints { local: loopback, remote: loopback, port: Port::Socket };
+    let ends =
+        Endpoints { local: loopback, remote: loopback, port: Port::Socket, security: server.server.security };
     let mut stream = TimeoutWriter::new(stream);
     stream.set_timeout(Some(WRITE_TIMEOUT));
     if let Err(error) =

@@ -59,11 +59,14 @@ const explain = ({ code, accepts, detail }) => {
       ? 'For this action, enter the token from the file that --http-token names.'
       : 'For this action, start the node with --http-token.'}`;
   }
+  if (code === 'unknown_host' && accepts.length === 0) {
+    return 'Open this page as localhost or by its IP address, or start the node with --http-token.';
+  }
   if (accepts.length === 0) return 'This node accepts no token. Start it with --http-token.';
   if (token) return 'The node rejected the token.';
-  if (!write && !read) return 'Enter your named read-only token.';
+  if (!write && !read) return 'Enter your operator.token, or a named read-only token.';
   const option = read ? '--http-read-token' : '--http-token';
-  return `Enter the token from the file that ${option} names.${named ? ' Your named read-only token works too.' : ''}`;
+  return `Enter the token from the file that ${option} names.${named ? ' Your operator.token or a named read-only token works too.' : ''}`;
 };
 
 const promptForToken = (problem) => {

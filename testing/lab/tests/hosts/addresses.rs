@@ -249,9 +249,12 @@ pub(crate) fn nodes_behind_nat_reach_themselves() {
     }
     let to = second.files.path().display().to_string();
     first.sh(&format!(
-        r#""$0" keygen; "$0" token --key-file seed_*.key --to {to}/token; cp config.csv *.key {to}"#
+        r#""$0" keygen; "$0" token --key-file seed_*.key --to {to}/token; cp config.csv *.key {to}; echo secret >reads"#
     ));
-    first.start("seed", "seed 10.8.0.1 5011 --listen 0.0.0.0:5011 --lease 10s --http 8080");
+    first.start(
+        "seed",
+        "seed 10.8.0.1 5011 --listen 0.0.0.0:5011 --lease 10s --http 8080 --http-read-token reads",
+    );
     second.start(
         "peer",
         "peer 10.8.0.2 6001 --listen 0.0.0.0:6001 --token-file token --http-monitor 0.0.0.0:8000 \
@@ -264,7 +267,7 @@ pub(crate) fn nodes_behind_nat_reach_themselves() {
     assert!(first.sh(r#""$0" top"#).contains("1 of 1 seeds answer"));
     assert!(first.sh(r#""$0" tokens"#).contains(" unscoped "));
     assert!(second.sh(r#""$0" drain 10.8.0.2:6001"#).contains("is draining"));
-    let seeds = first.sh(r#"bash -c 'exec 3<>/dev/tcp/127.0.0.1/8080; printf "GET /v1/seeds HTTP/1.0\r\nHost: localhost\r\n\r\n" >&3; cat <&3'"#);
+    let seeds = first.sh(r#"bash -c 'exec 3<>/dev/tcp/127.0.0.1/8080; printf "GET /v1/seeds HTTP/1.0\r\nCoterie-Token: secret\r\n\r\n" >&3; cat <&3'"#);
     assert!(seeds.contains(" 200 OK") && seeds.contains(r#""error":null"#), "{seeds}");
     first.sh(&format!(r#""$0" revoke --token {to}/token"#));
 }
