@@ -2,14 +2,14 @@
 
 use std::future::{Future, IntoFuture};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
 
 use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::startup::Startup;
 use coterie_common::net::tcp::Bound;
-use coterie_common::net::token_file::read_token;
+use coterie_common::net::token_file::{join_token_beside, read_token};
 use coterie_common::state::record::check_pause_tolerance;
 use coterie_common::{Role, Timeouts, detection::timeouts};
 use coterie_peer::core::Config;
@@ -83,6 +83,8 @@ impl Join {
     ///
     /// If neither this method nor [`seeds`](Self::seeds) is called, the environment variable `COTERIE_CONFIG` must name
     /// the file, or `COTERIE_SEEDS` must list the seeds.
+    ///
+    /// If the file has keys and no token is set, a `join.token` beside it is the [`token_file`](Self::token_file).
     pub fn seed_list(mut self, file: impl Into<PathBuf>) -> Self {
         self.node.seed_list = Some(file.into());
         self
@@ -204,7 +206,8 @@ impl Join {
 
     /// Writes the member's event log to a file, one line per event. By default there is no event log.
     ///
-    /// `{ip}` and `{port}` in `pattern` expand to the member's address. Each call adds a file.
+    /// `{ip}` and `{port}` in `pattern` expand to the member's address. Each call adds a file. In a secure cluster, the
+    /// log omits broadcasts.
     pub fn log_file(mut self, pattern: impl Into<String>) -> Self {
         self.node.log_files.push(pattern.into());
         self
@@ -215,12 +218,8 @@ impl Join {
         check_tags(&self.core.tags)?;
         check_pause_tolerance(self.core.pause_tolerance)
             .map_err(|rejection| Error::Usage(rejection.detail))?;
-        if let Some(file) = &mut self.core.token_file {
-            self.core.token = Some(read_token(file).map_err(|failure| Error::Usage(failure.to_string()))?);
-            // The application may change its working directory.
-            if let Ok(absolute) = std::path::absolute(&file) {
-                *file = absolute;
-            }
+        if let Some(file) = self.core.token_file.take() {
+            use_token_file(&mut self.core, file)?;
         } else if let Some(token) = self.token {
             let token = token.trim_start_matches('\u{feff}').trim().parse();
             let problem = "the join token is malformed; pass the text that `coterie token` prints";
@@ -228,6 +227,10 @@ impl Join {
         }
         let ResolvedNode { listening, seeds, config, event_log, auth, .. } =
             self.node.resolve(Role::Peer, startup).await?;
+        let needs_token = self.core.token.is_none() && auth.is_secure() && !config.is_empty();
+        if needs_token && let Some(file) = join_token_beside(Path::new(&config)) {
+            use_token_file(&mut self.core, file)?;
+        }
         let options = Options {
             address: listening.address,
             seeds,
@@ -243,6 +246,14 @@ impl Join {
         };
         Ok((listening.listener, options))
     }
+}
+
+/// Reads the token in `file`, and has the member watch that file for a renewal.
+fn use_token_file(core: &mut Config, file: PathBuf) -> Result<(), Error> {
+    core.token = Some(read_token(&file).map_err(|failure| Error::Usage(failure.to_string()))?);
+    // The application may change its working directory.
+    core.token_file = Some(std::path::absolute(&file).unwrap_or(file));
+    Ok(())
 }
 
 impl IntoFuture for Join {
