@@ -9,10 +9,11 @@ from kubernetes_api import CHART, EXAMPLES, PRODUCTION, REPOSITORY, ROOT, ApiSer
 from kubernetes_manual import blocks_of
 
 IMAGE = f"--set=image.repository={REPOSITORY}"
+KEYS = {"secure": {"existingSecret": "keys"}}
 
 VARIANTS = {
     "default": {},
-    "secure": {"secure": {"existingSecret": "keys"}},
+    "insecure": {"secure": {"existingSecret": ""}, "insecure": True},
     "production": yaml.safe_load(PRODUCTION.read_text()),
     "single": {"replicas": 1, "disruptionBudget": {"enabled": False}},
     "every value": {
@@ -53,7 +54,7 @@ def api():
 
 
 def template(api, values, release="coterie", **options):
-    return api.helm("template", release, CHART, IMAGE, "-f-", input=yaml.safe_dump(values), **options)
+    return api.helm("template", release, CHART, IMAGE, "-f-", input=yaml.safe_dump(KEYS | values), **options)
 
 
 def render(api, values, release="coterie"):
@@ -67,7 +68,7 @@ def assert_rejected(result, cause):
 
 @pytest.mark.parametrize("values", VARIANTS.values(), ids=VARIANTS)
 def test_chart_passes_lint_and_admission(api, values):
-    api.helm("lint", "--strict", CHART, IMAGE, "-f-", input=yaml.safe_dump(values))
+    api.helm("lint", "--strict", CHART, IMAGE, "-f-", input=yaml.safe_dump(KEYS | values))
     objects = render(api, values)
     api.dry_run([*objects.values(), pod_of(objects["StatefulSet"], "coterie-0")])
 
@@ -140,9 +141,7 @@ def test_secure_sidecar_has_the_settings_of_init():
         "COTERIE_HTTP_MONITOR": ("0.0.0.0:9012", "0.0.0.0:9011"),
         "COTERIE_TAG": ("name=@NAME@,zone=@ZONE@", "name=$(POD_NAME),zone=$(POD_ZONE),role=web"),
         # These fit the peer into a pod.
-        "COTERIE_LOG_EVENTS": (None, "membership"),
         "COTERIE_LOG_FILE": (None, "none"),
-        "COTERIE_MESSAGES": (None, "0"),
         # The example also serves secure clusters without leases.
         "COTERIE_PAUSE_TOLERANCE": (None, "6s"),
     }
@@ -224,7 +223,7 @@ def test_wrong_value_is_rejected(api, values, cause):
 
 
 def test_variables_may_be_numbers_and_booleans(api):
-    values = {"env": {"A": 1798280000000000, "B": 0.5, "C": False, "D": 'a "b" <c>'}}
+    values = KEYS | {"env": {"A": 1798280000000000, "B": 0.5, "C": False, "D": 'a "b" <c>'}}
     printed = api.helm("template", CHART, IMAGE, "--set=env.E=0,env.F=true", "-f-", input=yaml.safe_dump(values)).stdout
     (stateful_set,) = [item for item in yaml.safe_load_all(printed) if item["kind"] == "StatefulSet"]
     variables = {it["name"]: it.get("value") for it in stateful_set["spec"]["template"]["spec"]["containers"][0]["env"]}
@@ -242,8 +241,22 @@ def test_pasted_blocks_stop_at_a_failure(page):
             assert [*lines[:2], lines[-1]] == ["(", "  set -e", ")"], block
 
 
+def test_keys_are_required_unless_the_values_opt_out(api):
+    for values in [[], ["--set=insecure=false"]]:
+        result = api.helm("template", "coterie", CHART, IMAGE, *values, check=False)
+        assert_rejected(result, "set secure.existingSecret, or set insecure=true")
+
+    def settings(values):
+        (seed,) = render(api, values)["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+        return [settings_of(seed).get(f"COTERIE_{name}") for name in ["LEASE", "CHANGES_FROM", "INSECURE"]]
+
+    assert settings({}) == settings({"insecure": True}) == ["10s", "anywhere", None]
+    assert settings(VARIANTS["insecure"]) == ["10s", None, "true"]
+    assert settings({"env": {"COTERIE_LEASE": "", "COTERIE_CHANGES_FROM": "host"}}) == ["", "host", None]
+
+
 def test_image_is_required(api):
-    assert_rejected(api.helm("template", "coterie", CHART, check=False), "image.repository is empty")
+    assert_rejected(api.helm("template", "coterie", CHART, "--set=insecure=true", check=False), "image.repository is empty")
 
 
 def test_release_name_must_fit_a_host_name(api):
@@ -265,7 +278,7 @@ def test_selectors_match_the_seeds(api):
 
 
 def test_upgrade_that_contradicts_the_log_is_rejected(api):
-    notes = api.helm("install", "changed", CHART, IMAGE).stdout
+    notes = api.helm("install", "changed", CHART, IMAGE, "--set=insecure=true").stdout
     assert "COTERIE_SEEDS=changed-coterie-0.changed-coterie.default.svc.cluster.local:5011," in notes
 
     def upgrade(values, **options):

@@ -122,7 +122,7 @@ def assert_restart_removes_nobody(pods, peers, restart):
 def test_insecure_cluster_survives_new_addresses(image):
     with ApiServer(with_controllers=True) as api, Pods(api, image) as pods:
         release = ["coterie", CHART, "-n", "coterie", f"--set=image.repository={REPOSITORY}"]
-        api.helm("install", *release, "--create-namespace", "--set=metrics.annotations=true,env.COTERIE_LEASE=10s")
+        api.helm("install", *release, "--create-namespace", "--set=metrics.annotations=true,insecure=true")
         api.kubectl("apply", "-n", "default", "-f", EXAMPLES / "sidecar.yaml")
         peers = ["web-0", "web-1", "web-2"]
         for name in peers:
