@@ -3,11 +3,12 @@
 # The keys, the seed list and the join token share one volume because the demo runs on one machine. In production, give each
 # seed only its own key. HTTP is not encrypted, so each seed serves it only on 127.0.0.1 inside its container.
 # A peer would need a token of its own for HTTP, so the peers serve none.
+# With keys, the COTERIE_INSECURE of docker-compose.yml has no effect.
 # closed.yml is a copy of secure.yml under its earlier name.
 
 x-seed: &seed
   depends_on:
-    token: { condition: service_completed_successfully }
+    keys: { condition: service_completed_successfully }
   volumes: ["keys:/keys:ro"]
   environment:
     COTERIE_HTTP: 127.0.0.1:8080
@@ -19,10 +20,12 @@ x-peer: &peer
   environment:
     COTERIE_HTTP: ""
     COTERIE_CONFIG: /keys/seeds.csv
-    COTERIE_TOKEN_FILE: /keys/join.token
+    # Only a peer without keys sends demo messages and logs broadcasts by default.
+    COTERIE_MESSAGES: "10"
+    COTERIE_LOG_EVENTS: all
 
 services:
-  # Generates the seed keys and a seed list that contains them. Existing keys are kept.
+  # Generates the seed keys, a seed list that contains them, and the join token. Existing files are kept.
   keys:
     image: coterie:demo
     pull_policy: never
@@ -31,14 +34,6 @@ services:
       logs: { condition: service_completed_successfully }
     volumes: ["keys:/data", "./docker/seeds.csv:/etc/coterie/seeds.csv:ro,z"]
     command: ["keygen", "--config", "/etc/coterie/seeds.csv", "--to", "/data"]
-  token:
-    image: coterie:demo
-    pull_policy: never
-    network_mode: none
-    depends_on:
-      keys: { condition: service_completed_successfully }
-    volumes: ["keys:/data"]
-    command: ["token", "--key-file", "/data/seed_seed1_5001.key", "--uses", "1000", "--for", "10years", "--to", "/data/join.token"]
 
   seed1: *seed
   seed2: *seed
