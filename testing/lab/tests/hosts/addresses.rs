@@ -13,6 +13,8 @@ struct Host {
     keeper: NodeProcess,
     files: TempDir,
     nodes: Vec<NodeProcess>,
+    /// The value of `COTERIE_INSECURE` for the nodes.
+    is_insecure: bool,
 }
 
 impl Host {
@@ -27,7 +29,12 @@ impl Host {
                       touch ready; exec cat";
         let mut keeper = Command::new("unshare");
         keeper.args(["-mn", "sh", "-ec", script]).current_dir(files.path()).stdin(Stdio::piped());
-        let host = Host { keeper: NodeProcess::spawn(&mut keeper).unwrap(), files, nodes: Vec::new() };
+        let host = Host {
+            keeper: NodeProcess::spawn(&mut keeper).unwrap(),
+            files,
+            nodes: Vec::new(),
+            is_insecure: true,
+        };
         wait_until("the namespace", || host.files.path().join("ready").exists());
         addresses.iter().for_each(|address| host.ip(&format!("address add {address} dev lo")));
         host
@@ -66,6 +73,7 @@ impl Host {
     fn start(&mut self, log: &str, args: &str) {
         let log = File::options().create(true).append(true).open(self.files.path().join(log)).unwrap();
         let mut command = self.command();
+        command.env("COTERIE_INSECURE", self.is_insecure.to_string());
         command.arg(program()).args(args.split(' ')).stdout(log.try_clone().unwrap()).stderr(log);
         self.nodes.push(NodeProcess::spawn(&mut command).unwrap());
     }
@@ -163,6 +171,48 @@ pub(crate) fn loopback_name_is_reported() {
     host.start("p", "peer p 6001");
     host.wait_for("a", "resolves to the loopback address 127.0.1.1:5011");
     host.wait_for("p", "127.0.1.1:6001 (from p) is a loopback address, which seed b:5011");
+}
+
+pub(crate) fn keyless_seed_refuses_a_name_beyond_the_loopback() {
+    let mut host = Host::new(&["10.9.0.1"], "early:5011\nlate:5012\n");
+    host.is_insecure = false;
+    host.set_names("127.0.1.1 early\n10.9.0.1 early\n");
+    host.start("early", "seed early 5011");
+    host.start("late", "seed late 5012");
+    host.wait_for("late", "cannot resolve");
+    host.set_names("127.0.1.1 early\n10.9.0.1 early late\n");
+    for (node, name) in ["early", "late"].into_iter().enumerate() {
+        host.wait_for(name, &format!("(from {name}) is not a loopback address"));
+        assert_eq!(host.nodes[node].wait_or_kill(DEADLINE), Some(2));
+    }
+    assert!(!host.files.path().join("data").exists());
+}
+
+pub(crate) fn keyless_cluster_spans_hosts_if_its_seeds_opt_out() {
+    let list = "10.9.0.1,5011\n10.9.0.1,5012\n10.9.0.2,5013\n";
+    let [mut first, mut second] = [(); 2].map(|()| Host::new(&[], list));
+    first.connect(&second);
+    for (host, number) in [(&mut first, 1), (&mut second, 2)] {
+        host.ip(&format!("address add 10.9.0.{number}/24 dev eth0"));
+        host.is_insecure = false;
+    }
+    first.start("refused", "seed 10.9.0.1 5011");
+    assert_eq!(first.nodes[0].wait_or_kill(DEADLINE), Some(2));
+    first.start("a", "seed 10.9.0.1 5011 --insecure");
+    first.start("b", "seed 10.9.0.1 5012 --insecure");
+    second.start("c", "seed 10.9.0.2 5013 --insecure");
+    first.start("p", "peer 10.9.0.1 6001 --messages 1000 --message-interval 200ms");
+    first.wait_for("p", " JOINED ");
+
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/hosts/json_peer.py");
+    let mut json_peer = second.command();
+    json_peer.args(["python3", "-B", script, "10.9.0.2:7001", "10.9.0.1:5011"]);
+    json_peer.stdout(File::create(second.files.path().join("json")).unwrap());
+    let mut json_peer = NodeProcess::spawn(&mut json_peer).unwrap();
+    first.wait_for("p", "content=hello");
+    second.wait_for("json", "GOSSIP from 10.9.0.1");
+    json_peer.kill();
+    first.wait_for("p", " DEAD_CONFIRMED dead=10.9.0.2:7001 ");
 }
 
 pub(crate) fn running_cluster_outlasts_its_name_server() {

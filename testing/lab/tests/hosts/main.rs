@@ -136,6 +136,20 @@ fn peers_follow_the_address_of_their_host() {
 }
 
 #[test]
+fn keyless_seed_refuses_a_name_beyond_the_loopback() {
+    if namespaces().is_some() {
+        addresses::keyless_seed_refuses_a_name_beyond_the_loopback();
+    }
+}
+
+#[test]
+fn keyless_cluster_spans_hosts_if_its_seeds_opt_out() {
+    if namespaces().is_some() {
+        addresses::keyless_cluster_spans_hosts_if_its_seeds_opt_out();
+    }
+}
+
+#[test]
 fn loopback_name_is_reported() {
     if namespaces().is_some() {
         addresses::loopback_name_is_reported();
