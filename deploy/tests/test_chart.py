@@ -256,7 +256,8 @@ def test_keys_are_required_unless_the_values_opt_out(api):
 
 
 def test_image_is_required(api):
-    assert_rejected(api.helm("template", "coterie", CHART, "--set=insecure=true", check=False), "image.repository is empty")
+    result = api.helm("template", "coterie", CHART, "--set=insecure=true", check=False)
+    assert_rejected(result, "image.repository is empty")
 
 
 def test_release_name_must_fit_a_host_name(api):
