@@ -283,8 +283,8 @@ pub enum Command {
     Drain(DrainArgs),
     /// Set or remove tags of a running peer
     ///
-    /// The peer keeps its other tags. The change lasts until the peer restarts. The command returns when the change is
-    /// committed.
+    /// The peer keeps its other tags. The change outlasts a restart, unless the peer then has another --tag for that key.
+    /// The command returns when the change is committed.
     ///
     /// The access rules are those of the drain command. In a secure cluster the peer must also run with
     /// --accept-tag-changes.

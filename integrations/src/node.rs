@@ -76,6 +76,12 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// Makes the present values of a peer's tags `keys` outlast a restart, if it has a place for them. Returns `None` for a
+    /// seed.
+    fn save_tags(&self, _keys: Vec<String>) -> Option<NodeFuture<Result<(), String>>> {
+        None
+    }
+
     /// Returns the candidates that a peer runs for HTTP clients, or `None` for a seed.
     fn candidates(&self) -> Option<&dyn CandidateApi> {
         None

@@ -54,7 +54,7 @@ pub(super) async fn drain(
             ips.join(" or ")
         )));
     }
-    let requester = Requester::new(seed, &status, true).await?;
+    let requester = Requester::new(seed, &status).await?;
     let mut answers = Vec::new();
     for members in [others, leading] {
         let requests =

@@ -91,7 +91,7 @@ pub async fn drain(
         return host::drain(&seed, &host, &request, timeout).await;
     }
     let (member, status) = look_up(&seed, &member.unwrap_or_default()).await?;
-    let requester = Requester::new(&seed, &status, true).await?;
+    let requester = Requester::new(&seed, &status).await?;
     // An idle member releases its shards at once, so count them first.
     let shards = if undo { None } else { Some(OwnedShards::read(&seed, member.id).await?) };
     let campaigns = requester.drain(&member, &request).await?;
@@ -133,7 +133,7 @@ pub async fn tag(TagArgs { member, set, remove, seed }: TagArgs) -> Result<(), F
         return Err(Failure::usage("nothing to change; pass KEY=VALUE or --remove KEY"));
     }
     let (member, status) = look_up(&seed, &member).await?;
-    Requester::new(&seed, &status, false).await?.tag(&member, edits).await?;
+    Requester::new(&seed, &status).await?.tag(&member, edits).await?;
     print(&format!("changed the tags of {}", member.id.address)).map(drop)
 }
 

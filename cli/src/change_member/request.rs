@@ -48,16 +48,11 @@ pub(super) struct Requester<'a> {
     token: Option<Token>,
     /// A seed's key, with a token that only names the operator. The command then signs the permit itself.
     named_key: Option<(SeedKey, Token)>,
-    survey: Option<VersionSurvey>,
+    survey: VersionSurvey,
 }
 
 impl<'a> Requester<'a> {
-    /// The survey waits for a silent seed, so only a token or a request that `needs_versions` causes one.
-    pub(super) async fn new(
-        seed: &'a AnySeed,
-        status: &'a SeedStatus,
-        needs_versions: bool,
-    ) -> Result<Self, Failure> {
+    pub(super) async fn new(seed: &'a AnySeed, status: &'a SeedStatus) -> Result<Self, Failure> {
         let (key, named) = (seed.seed_key(&seed.auth()?, &status.seed)?, seed.named_token()?);
         // A given token that suffices goes before a key, because the seeds then log the request too. A default one may have expired.
         let is_given = seed.has_token_option();
@@ -73,8 +68,7 @@ impl<'a> Requester<'a> {
             print_line(&format!("the records will not name the token's holder: {failure}"));
             named_key = None;
         }
-        let needs_survey = needs_versions || token.is_some() || named_key.is_some();
-        let survey = if needs_survey { Some(survey_all(seed, status).await?) } else { None };
+        let survey = survey_all(seed, status).await?;
         Ok(Requester { seed, seed_name: &status.seed, token, named_key, survey })
     }
 
@@ -96,10 +90,12 @@ impl<'a> Requester<'a> {
     }
 
     pub(super) async fn tag(&self, member: &Member, edits: TagEdits) -> Result<(), Failure> {
-        self.send(member, MemberChange::Tags(edits).into())
-            .await
-            .map(drop)
-            .map_err(|problem| failure(member, &problem))
+        let request = ChangeRequest { persists: true, ..MemberChange::Tags(edits).into() };
+        let report = self.send(member, request).await.map_err(|problem| failure(member, &problem))?;
+        if let Some(cause) = report.not_saved {
+            print_line(&format!("{} loses this change when it restarts: {cause}", member.id.address));
+        }
+        Ok(())
     }
 
     /// Returns the version in which to send `change`. An older member closes the connection, and logs a warning, if it
@@ -116,7 +112,7 @@ impl<'a> Requester<'a> {
             }
             _ => (Version::FIRST, ""),
         };
-        match self.survey.as_ref().and_then(|it| it.stated_versions(member.id)).map(|versions| versions.max) {
+        match self.survey.stated_versions(member.id).map(|versions| versions.max) {
             stated
                 if member.wire == Wire::Json && !stated.is_some_and(|it| it.supports(Feature::Operators)) =>
             {

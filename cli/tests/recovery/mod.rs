@@ -7,6 +7,8 @@ mod divergence;
 mod first_epoch;
 mod force_new_cluster;
 mod kept_state;
+#[cfg(unix)]
+mod kept_tags;
 mod lost_storage;
 #[cfg(unix)]
 mod private_files;

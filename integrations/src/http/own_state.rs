@@ -5,7 +5,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use coterie_common::RejectReason;
 use coterie_common::base::limits::OPERATOR_REASON_BYTES_MAX;
-use coterie_common::wire::message::{DrainCause, MemberChange};
+use coterie_common::wire::message::{DrainCause, MemberChange, TagEdits};
 use utoipa::ToSchema;
 use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
@@ -86,7 +86,7 @@ pub(crate) async fn end_drain(
 
 /// Set and remove tags
 ///
-/// The body is a JSON merge patch of this peer's tags. The response follows the commit.
+/// The body is a JSON merge patch of this peer's tags. The change outlasts a restart. The response follows the commit.
 #[utoipa::path(
     patch,
     path = "/v1/tags",
@@ -98,12 +98,23 @@ pub(crate) async fn edit_tags(
     requester: Requester,
     RequestBody(body): RequestBody,
 ) -> Result<StatusCode, Problem> {
-    let edits = serde_json::from_slice(&body).map_err(|error| {
+    let edits: TagEdits = serde_json::from_slice(&body).map_err(|error| {
         Problem::bad_request(format!(
             r#"{error}; send a JSON object such as {{"set": "value", "remove": null}}"#
         ))
     })?;
-    commit(&shared, MemberChange::Tags(edits), requester).await
+    // The change continues if the client disconnects, so it must be saved then too.
+    let task = tokio::spawn(async move {
+        let keys = edits.keys().cloned().collect();
+        let committed = commit(&shared, MemberChange::Tags(edits), requester).await;
+        let Some(saving) = shared.node.save_tags(keys) else { return committed };
+        let saved = saving.await.map_err(|cause| {
+            let detail = format!("the tags have changed, but a restart would undo that: {cause}");
+            Problem(StatusCode::INTERNAL_SERVER_ERROR, detail)
+        });
+        committed.and_then(|status| saved.map(|()| status))
+    });
+    task.await.map_err(|error| Problem(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?
 }
 
 async fn commit(

@@ -197,6 +197,11 @@ impl coterie_integrations::NodeApi for PeerApi {
         }))
     }
 
+    fn save_tags(&self, keys: Vec<String>) -> Option<NodeFuture<Result<(), String>>> {
+        let handle = self.peer.clone();
+        Some(Box::pin(async move { handle.save_tags(keys).await.unwrap_or(Ok(())) }))
+    }
+
     fn candidates(&self) -> Option<&dyn CandidateApi> {
         Some(&self.candidates)
     }

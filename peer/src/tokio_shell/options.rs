@@ -96,7 +96,7 @@ pub struct PeerArgs {
 
     /// Directory that keeps this peer's state over a restart, or `none` [default: data/peer_IP_PORT]
     ///
-    /// It holds the registrations, a drain, the checkpoint of --on-death and the last view. A peer that starts on it
+    /// It holds the registrations, a drain, changed tags, the checkpoint of --on-death and the last view. A peer that starts on it
     /// replaces its crashed predecessor without waiting for that peer's lease. Each peer needs its own, on a local file
     /// system.
     #[arg(long, value_name = "DIR", env = "COTERIE_STATE_DIR", help_heading = "Membership")]
@@ -263,6 +263,8 @@ impl PeerArgs {
         options.core.broadcasts_console = is_demo || self.broadcast_stdin;
         options.core.messages = self.messages.unwrap_or(if is_demo { DEMO_MESSAGES } else { 0 });
         options.core.message_interval = self.message_interval;
+        let scope = options.core.token.as_ref().and_then(|token| token.scope()).map(|scope| &**scope);
+        let tag_file = state_dir.as_ref().and_then(|it| it.load_tags(&mut options.core.tags, scope));
         let saved = view_file.as_ref().and_then(ViewFile::load);
         let (handle, running) = prepared.start()?;
         if let Some((saved, _)) = &saved {
@@ -276,6 +278,9 @@ impl PeerArgs {
             Some(view_file) => Some(view_file.keep(handle.clone()).await),
             None => None,
         };
+        if let Some(tag_file) = tag_file {
+            tag_file.keep(&handle).await;
+        }
         handle.set_change_policy(self.changes.policy(auth.is_secure())).await;
         handle.set_stop_timeout(self.wrap.stop_timeout);
         let mut checks = plan.start(&handle)?;

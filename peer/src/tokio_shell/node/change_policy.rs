@@ -1,4 +1,4 @@
-//! The settings that limit an operator's changes to this peer, and the store that keeps a drain.
+//! The settings that limit an operator's changes to this peer, and the stores that keep them.
 
 use std::fmt::Debug;
 use std::pin::Pin;
@@ -38,4 +38,10 @@ pub(crate) type Saving<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + S
 pub(crate) trait DrainStore: Debug + Send + Sync {
     /// Saves the drain with its reason, or its end if that is `None`.
     fn save(&self, reason: Option<String>, resigns: bool) -> Saving<'_>;
+}
+
+/// Keeps changed tags over a restart. Only the `peer` program has one.
+pub(crate) trait TagStore: Debug + Send + Sync {
+    /// Saves the present values of the tags `keys`.
+    fn save(&self, keys: Vec<String>) -> Saving<'_>;
 }

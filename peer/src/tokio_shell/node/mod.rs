@@ -51,7 +51,7 @@ pub use campaigns::{CampaignHandle, Elections};
 pub use candidacies::{Candidacies, CandidacyHandle, CandidacyState};
 pub use change_policy::ChangeSource;
 #[cfg(feature = "cli")]
-pub(crate) use change_policy::{DrainStore, Saving};
+pub(crate) use change_policy::{DrainStore, Saving, TagStore};
 pub use handle::{Handle, PeerEvent, PeerStatus};
 pub use services::Services;
 pub use shard_handle::{ShardHandle, ShardState};

@@ -18,7 +18,7 @@ use coterie_common::wire::message::{
 use coterie_common::{Address, Instant, Message, PublicKey, RejectReason, Rejection, Wire};
 use tokio::task::JoinSet;
 
-use super::change_policy::{ChangePolicy, ChangeSource, DrainStore};
+use super::change_policy::{ChangePolicy, ChangeSource, DrainStore, TagStore};
 use super::{Handle, Node, OpenConnection};
 use crate::core::{ConnectionId, Input};
 
@@ -60,13 +60,20 @@ impl Origin {
 pub(super) struct Operators {
     pub(super) policy: ChangePolicy,
     pub(super) store: Option<Arc<dyn DrainStore>>,
+    pub(super) tag_store: Option<Arc<dyn TagStore>>,
     handle: Handle,
     running: JoinSet<()>,
 }
 
 impl Operators {
     pub(super) fn new(handle: Handle) -> Self {
-        Operators { policy: ChangePolicy::default(), store: None, handle, running: JoinSet::new() }
+        Operators {
+            policy: ChangePolicy::default(),
+            store: None,
+            tag_store: None,
+            handle,
+            running: JoinSet::new(),
+        }
     }
 }
 
@@ -134,8 +141,10 @@ impl Node {
             // Without a quorum, the peer keeps trying.
             let is_kept = result.as_ref().err().is_none_or(|it| it.reason == RejectReason::NoQuorum);
             let expects_note = request.persists;
-            let not_saved = if is_kept { save(store, request).await.err() } else { None };
-            answer(result, not_saved.filter(|_| expects_note));
+            // Another request may have saved rejected tags before the peer undid them.
+            let must_save = is_kept || matches!(request.change, MemberChange::Tags(_));
+            let not_saved = if must_save { save(&handle, store, request).await.err() } else { None };
+            answer(result, not_saved.filter(|_| expects_note && is_kept));
         });
     }
 
@@ -184,10 +193,18 @@ impl Node {
     }
 }
 
-/// Makes a drain or its end outlast a restart.
-async fn save(store: Option<Arc<dyn DrainStore>>, request: ChangeRequest) -> Result<(), String> {
+/// Makes a change outlast a restart.
+async fn save(
+    peer: &Handle,
+    store: Option<Arc<dyn DrainStore>>,
+    request: ChangeRequest,
+) -> Result<(), String> {
     match (request.change, store) {
-        (MemberChange::Tags(_), _) | (MemberChange::Draining(false), None) => Ok(()),
+        (MemberChange::Tags(edits), _) => {
+            let saved = peer.save_tags(edits.into_keys().collect()).await;
+            saved.unwrap_or_else(|| Err("the peer has no state directory that it can write".to_owned()))
+        }
+        (MemberChange::Draining(false), None) => Ok(()),
         (MemberChange::Draining(false), Some(store)) => store.save(None, false).await,
         (change, Some(store)) => {
             store.save(Some(request.reason), change == MemberChange::Drain { resigns: true }).await

@@ -8,7 +8,7 @@ use coterie_common::wire::message::TagEdits;
 use coterie_common::{EventLine, Rejection, Scope, Tags};
 use tokio::sync::oneshot;
 
-use super::change_policy::{ChangeSource, DrainStore};
+use super::change_policy::{ChangeSource, DrainStore, TagStore};
 
 /// A request to the node's task about the peer's own state.
 #[derive(Debug)]
@@ -30,6 +30,9 @@ pub(super) enum OwnEvent {
     },
     #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a file"))]
     SetDrainStore(Arc<dyn DrainStore>),
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a file"))]
+    SetTagStore(Arc<dyn TagStore>),
+    ReadTagStore(oneshot::Sender<Option<Arc<dyn TagStore>>>),
     /// Supplies the view that an earlier process has saved.
     #[cfg(feature = "cli")]
     Resume(Box<crate::core::SavedView>),

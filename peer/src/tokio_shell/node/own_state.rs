@@ -12,9 +12,9 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-#[cfg(feature = "cli")]
-use super::change_policy::DrainStore;
 use super::change_policy::{ChangePolicy, ChangeSource};
+#[cfg(feature = "cli")]
+use super::change_policy::{DrainStore, TagStore};
 use super::own_event::{OwnEvent, OwnState};
 use super::{Handle, Node, NodeEvent, PeerEvent};
 #[cfg(feature = "cli")]
@@ -66,6 +66,8 @@ impl Node {
                 self.operators.policy = ChangePolicy { source, allows_tags };
             }
             OwnEvent::SetDrainStore(store) => self.operators.store = Some(store),
+            OwnEvent::SetTagStore(store) => self.operators.tag_store = Some(store),
+            OwnEvent::ReadTagStore(reply) => drop(reply.send(self.operators.tag_store.clone())),
             #[cfg(feature = "cli")]
             OwnEvent::Resume(saved) => self.core.resume_from(*saved),
             #[cfg(feature = "cli")]
@@ -144,6 +146,16 @@ impl Handle {
     /// Sets the store that keeps an operator's drain over a restart.
     pub(crate) async fn set_drain_store(&self, store: Arc<dyn DrainStore>) {
         let _ = self.node_events.send(NodeEvent::Own(OwnEvent::SetDrainStore(store))).await;
+    }
+
+    /// Sets the store that keeps an operator's changes of the tags over a restart.
+    pub(crate) async fn set_tag_store(&self, store: Arc<dyn TagStore>) {
+        let _ = self.node_events.send(NodeEvent::Own(OwnEvent::SetTagStore(store))).await;
+    }
+
+    /// Returns the tags that the peer wants to have, or `None` if it has stopped.
+    pub(crate) async fn desired_tags(&self) -> Option<Tags> {
+        self.request_own(OwnEvent::Read).await.ok().map(|state| state.desired_tags)
     }
 
     /// Lets the first admission consist of the changes since `saved`.
@@ -243,6 +255,14 @@ impl Handle {
             );
             Err(Rejection::new(RejectReason::NoQuorum, detail))
         })
+    }
+
+    /// Saves the present values of the tags `keys`. Returns `None` if the peer has no store for them.
+    pub(crate) async fn save_tags(&self, keys: Vec<String>) -> Option<Result<(), String>> {
+        match self.request_own(OwnEvent::ReadTagStore).await {
+            Ok(store) => Some(store?.save(keys).await),
+            Err(rejection) => Some(Err(rejection.detail)),
+        }
     }
 
     async fn commit_draining(&self, is_draining: bool, resigns: bool, claim: &str) -> Result<(), Rejection> {

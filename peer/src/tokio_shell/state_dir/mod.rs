@@ -6,6 +6,7 @@
 mod kernel;
 mod place;
 pub(super) mod record;
+mod tag_file;
 pub(super) mod view_file;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use coterie_common::net::options::HostPort;
 use coterie_common::net::platform::{create_private_directory, make_own_files_private, open_private};
 use coterie_common::net::storage_watch::StorageWatch;
 use coterie_common::wire::message::{ExitReport, ExitStatement, Witness};
+use coterie_common::{Scope, Tags};
 use coterie_integrations::{Integrations, RegistrationsFile};
 use coterie_supervision::child::is_gone;
 use tokio::task::spawn_blocking;
@@ -30,16 +32,18 @@ use tokio::time::{sleep, timeout};
 use super::node::Handle;
 use kernel::{name_file, name_lock};
 use record::{HEADER, Record};
+use tag_file::TagFile;
 pub(super) use view_file::ViewFile;
 
 const LOCK_FILE: &str = "peer.lock";
 const COMMAND_LOCK_FILE: &str = "command.lock";
 const REGISTRATIONS_FILE: &str = "registrations.json";
+const TAG_FILE: &str = "tags.bin";
 const VIEW_FILE: &str = "view.bin";
 
 /// The names of a peer's files begin with these texts.
-const OWN_FILES: [&str; 5] =
-    [LOCK_FILE, COMMAND_LOCK_FILE, REGISTRATIONS_FILE, VIEW_FILE, Integrations::CHECKPOINT_FILE];
+const OWN_FILES: [&str; 6] =
+    [LOCK_FILE, COMMAND_LOCK_FILE, REGISTRATIONS_FILE, TAG_FILE, VIEW_FILE, Integrations::CHECKPOINT_FILE];
 
 /// The directory in which peers and seeds have their default directories.
 const DEFAULT_PARENT: &str = "data";
@@ -235,6 +239,11 @@ impl StateDir {
     /// Returns the default of `--on-death-file`.
     pub(super) fn checkpoint_file(&self) -> Option<PathBuf> {
         self.usable(Integrations::CHECKPOINT_FILE)
+    }
+
+    /// Applies the operators' saved edits to the configured `tags`. Returns their file, if the peer can write it.
+    pub(super) fn load_tags(&self, tags: &mut Tags, scope: Option<&Scope>) -> Option<TagFile> {
+        Some(TagFile::load(self.usable(TAG_FILE)?, tags, scope)).filter(|_| self.is_writable())
     }
 
     /// Returns the file for the view of a peer that starts with these `seeds`.
