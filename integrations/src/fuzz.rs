@@ -25,7 +25,7 @@ pub fn checkpoint_time(text: &str) {
 
 /// Reads the dates of the certificate `der`, which must get a warning when it expires.
 pub fn certificate_dates(der: &[u8]) {
-    if let Some(validity) = Validity::of(der) {
+    if let Ok(validity) = Validity::of(der) {
         assert!(validity.warning(validity.not_after).is_some());
     }
 }

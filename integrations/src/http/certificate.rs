@@ -8,7 +8,9 @@ use coterie_common::base::clock::wall;
 use coterie_common::health::warnings::CERTIFICATE_EXPIRING;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use yasna::models::{GeneralizedTime, UTCTime};
+use x509_cert::certificate::{CertificateInner, Raw};
+use x509_cert::der::Decode;
+use x509_cert::time::Time;
 
 use crate::node::NodeApi;
 
@@ -17,9 +19,6 @@ const WARNING_TIME_MAX: Duration = Duration::from_secs(7 * 86_400);
 
 /// The interval between checks of an unchanged certificate.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The DER tag of a certificate's version.
-const VERSION_TAG: u8 = 0xA0;
 
 /// A certificate chain with its key.
 #[derive(Clone, Debug)]
@@ -37,16 +36,12 @@ pub(crate) struct Validity {
 }
 
 impl Validity {
-    /// Reads the dates of a certificate in DER (RFC 5280, section 4.1).
-    pub(crate) fn of(mut der: &[u8]) -> Option<Self> {
-        let mut certificate = take_value(&mut der)?;
-        let mut fields = take_value(&mut certificate)?;
-        // The version is optional. The serial number, the algorithm and the issuer precede the dates.
-        for _ in 0..3 + usize::from(fields.first() == Some(&VERSION_TAG)) {
-            take_value(&mut fields)?;
-        }
-        let mut dates = take_value(&mut fields)?;
-        Some(Validity { not_before: take_time(&mut dates)?, not_after: take_time(&mut dates)? })
+    /// Reads the dates of a certificate in DER.
+    pub(crate) fn of(der: &[u8]) -> Result<Self, x509_cert::der::Error> {
+        let certificate = CertificateInner::<Raw>::from_der(der)?;
+        let dates = certificate.tbs_certificate().validity();
+        let timestamp = |time: Time| Timestamp::default().after(time.to_unix_duration());
+        Ok(Validity { not_before: timestamp(dates.not_before), not_after: timestamp(dates.not_after) })
     }
 
     pub(crate) fn warning(self, now: Timestamp) -> Option<String> {
@@ -56,33 +51,6 @@ impl Validity {
         (now.after(warning_time) >= self.not_after)
             .then(|| format!("a certificate in --http-cert {verb} at {}; replace the file", self.not_after))
     }
-}
-
-/// Removes the first value from `der` and returns its content. Its tag must have one byte.
-///
-/// yasna 0.6 cannot skip a value safely, because it adds the length to its position without a check.
-fn take_value<'a>(der: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = match usize::from(der.split_off(..2)?[1]) {
-        short @ ..=0x7F => short,
-        long @ 0x81..=0x84 => {
-            der.split_off(..long - 0x80)?.iter().fold(0, |length, byte| length << 8 | usize::from(*byte))
-        }
-        _ => return None,
-    };
-    der.split_off(..length)
-}
-
-/// Removes a time from `der`. RFC 5280 allows two forms, both in UTC and with whole seconds.
-fn take_time(der: &mut &[u8]) -> Option<Timestamp> {
-    let text = take_value(der)?;
-    // yasna panics if an offset moves the time past the year 9999.
-    let digits = text.strip_suffix(b"Z").filter(|it| it.iter().all(u8::is_ascii_digit))?;
-    let seconds = match digits.len() {
-        12 => UTCTime::parse(text)?.datetime().unix_timestamp(),
-        14 => GeneralizedTime::parse(text)?.datetime().unix_timestamp(),
-        _ => return None,
-    };
-    Some(Timestamp::default().after(Duration::from_secs(seconds.try_into().unwrap_or(0))))
 }
 
 /// Keeps the node's health warning up to date.
@@ -98,42 +66,25 @@ pub(crate) async fn warn_of_expiry(mut certificate: watch::Receiver<Certificate>
 
 #[cfg(test)]
 mod tests {
+    use base64::prelude::{BASE64_STANDARD, Engine};
+
     use super::*;
 
-    /// Returns a certificate with only the fields up to its dates, which start in 2000.
-    fn certificate(version: &[u8], issuer_length: usize, not_after: &str) -> Vec<u8> {
-        let sequence =
-            |content: &[u8]| yasna::construct_der(|it| it.write_sequence(|it| it.next().write_der(content)));
-        let header = [if not_after.len() == 13 { 0x17 } else { 0x18 }, not_after.len().try_into().unwrap()];
-        let dates = sequence(&[&b"\x17\x0d000101000000Z"[..], &header, not_after.as_bytes()].concat());
-        let issuer = sequence(&vec![0; issuer_length]);
-        sequence(&sequence(&[version, &[2, 1, 1], &sequence(&[]), &issuer, &dates].concat()))
-    }
+    /// Its end lies after 2049, so its dates have both forms. Its serial number is longer than RFC 5280 allows.
+    const CERTIFICATE: &str = "\
+        MIIBMjCB5aADAgECAhh/f39/f39/f39/f39/f39/f39/f39/f38wBQYDK2VwMAwxCjAIBgNVBAMMAWEwIBcNMjcwMTA4MTE1\
+        OTQ2WhgPMjA1NDA1MjYxMTU5NDZaMAwxCjAIBgNVBAMMAWEwKjAFBgMrZXADIQDJ+0ts6+PHZsKvcuCFp3dg8V6nYnMO4Iuz\
+        nq6H0gGdyKNTMFEwHQYDVR0OBBYEFLNvXIvA2eST1N3XFSIO/+FiS2VxMB8GA1UdIwQYMBaAFLNvXIvA2eST1N3XFSIO/+Fi\
+        S2VxMA8GA1UdEwEB/wQFMAMBAf8wBQYDK2VwA0EAzIluYnn8L7PP/y5vjOvxz01Vs3Qa+415XQWg7cwLFpZF+Hyr17cDtFvI\
+        BES4c3YObj68h9Q9ckvu+qn1L37HDg==";
 
     #[test]
-    fn dates_are_read_in_both_forms_after_fields_of_any_length() {
+    fn dates_are_read_from_a_whole_certificate_only() {
+        let der = BASE64_STANDARD.decode(CERTIFICATE).unwrap();
         let at = |seconds| Timestamp::default().after(Duration::from_secs(seconds));
-        for version in [&[][..], &[VERSION_TAG, 3, 2, 1, 2]] {
-            for length in [0, 127, 128, 256, 70_000] {
-                for (text, end) in [("491231235959Z", 2_524_607_999), ("20500101000000Z", 2_524_608_000)] {
-                    let dates = Validity::of(&certificate(version, length, text)).unwrap();
-                    assert_eq!((dates.not_before, dates.not_after), (at(946_684_800), at(end)));
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn damaged_certificate_has_no_dates() {
-        let whole = certificate(&[], 200, "491231235959Z");
-        for length in 0..whole.len() {
-            assert!(Validity::of(&whole[..length]).is_none());
-        }
-        for time in ["", "491331235959Z", "9999123123-010Z", "99991231235959-0100"] {
-            assert!(Validity::of(&certificate(&[], 0, time)).is_none(), "{time}");
-        }
-        // This length wraps around to the start of its own value.
-        assert!(Validity::of(b"\x30\x0a\x30\x88\xff\xff\xff\xff\xff\xff\xff\xf6").is_none());
+        let dates = Validity::of(&der).unwrap();
+        assert_eq!((dates.not_before, dates.not_after), (at(1_799_409_586), at(2_663_409_586)));
+        assert!((0..der.len()).all(|length| Validity::of(&der[..length]).is_err()));
     }
 
     #[test]

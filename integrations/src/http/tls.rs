@@ -35,7 +35,13 @@ pub(crate) fn parse_config([chain_file, key_file]: &[OptionFile; 2]) -> Result<C
     let key = PrivateKeyDer::from_pem_slice(key_file.content.as_bytes()).map_err(|_| {
         key_file.error("no unencrypted PEM private key found; convert the key with `openssl pkey`")
     })?;
-    let validity = chain.iter().filter_map(|it| Validity::of(it)).min_by_key(|it| it.not_after);
+    let warn = |error: &_| {
+        let problem =
+            format!("cannot read the dates of a certificate ({error}), so its expiry will raise no warning");
+        tracing::warn!("{}", chain_file.error(problem));
+    };
+    let dates = chain.iter().filter_map(|it| Validity::of(it).inspect_err(warn).ok());
+    let validity = dates.min_by_key(|it| it.not_after);
     let builder = ServerConfig::builder_with_provider(crypto_provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
     let config = builder.with_no_client_auth().with_single_cert(chain, key).map_err(|error| match error {
