@@ -54,7 +54,9 @@ impl Backup {
         if is_standard_stream(file) {
             return read_from(io::stdin()).map_err(|error| Failure::running(format!("stdin: {error}")));
         }
-        read(file).map_err(|error| Failure::running(format!("{}: {error}", file.display())))
+        File::open(file)
+            .and_then(read_from)
+            .map_err(|error| Failure::running(format!("{}: {error}", file.display())))
     }
 
     /// Verifies a backup and writes it to stdout. A reader that closes the pipe early causes a failure.
@@ -69,10 +71,6 @@ impl Backup {
         };
         write().map_err(|error| Failure::running(format!("cannot save the backup to stdout: {error}")))
     }
-}
-
-pub(super) fn read(file: &Path) -> io::Result<Backup> {
-    read_from(File::open(file)?)
 }
 
 fn read_from(source: impl Read) -> io::Result<Backup> {

@@ -4,16 +4,16 @@
 //! keep working after a restore, which changes the cluster's ID too. Another cluster's backup is therefore moved aside.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use coterie_common::base::log_event::hex;
-use coterie_common::net::platform::private_file;
+use coterie_common::net::platform::{Readers, open_replacement};
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::wire::message::ClusterId;
 use sha2::{Digest, Sha256};
 
-use super::file::{Backup, decode, is_backup, read, read_bytes};
+use super::file::{Backup, decode, is_backup, read_bytes};
 
 /// What an existing backup belongs to.
 #[derive(Debug, PartialEq)]
@@ -63,31 +63,25 @@ fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Writes the backup in `bytes` under another name, reads it back, and renames it to `file`. If that fails, an existing
+/// Writes the backup in `bytes` to a temporary file, reads it back, and replaces `file` with it. If that fails, an existing
 /// backup stays intact.
 pub(super) fn replace(file: &Path, bytes: &[u8]) -> Result<Backup, Failure> {
     let old = Owner::of(file)?;
-    let new = with_suffix(file, &format!("{:08x}.new", rand::random::<u32>()));
-    let write = || {
-        let backup = write_and_verify(&new, bytes).map_err(|error| cannot_save(file, error))?;
-        if let Some(old) =
-            old.filter(|old| Some(old) != backup.registry.cluster().map(Owner::Cluster).as_ref())
-        {
-            move_aside(file, &old)?;
-        }
-        rename_durably(&new, file).map_err(|error| cannot_save(file, error))?;
-        Ok(backup)
-    };
-    // The failure may have come before the file was created.
-    write().inspect_err(|_| drop(fs::remove_file(&new)))
+    let mut new = open_replacement(file, Readers::Owner).map_err(|error| cannot_save(file, error))?;
+    let backup = write_and_verify(&mut new, bytes).map_err(|error| cannot_save(file, error))?;
+    if let Some(old) = old.filter(|old| Some(old) != backup.registry.cluster().map(Owner::Cluster).as_ref()) {
+        move_aside(file, &old)?;
+    }
+    // This syncs the directory, and so the move too.
+    new.commit().map_err(|error| cannot_save(file, error))?;
+    Ok(backup)
 }
 
-fn write_and_verify(file: &Path, bytes: &[u8]) -> io::Result<Backup> {
-    let mut written = private_file(file)?;
-    written.write_all(bytes)?;
-    written.sync_all()?;
-    drop(written);
-    read(file)
+fn write_and_verify(file: &mut File, bytes: &[u8]) -> io::Result<Backup> {
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    file.rewind()?;
+    decode(&read_bytes(file)?).map_err(io::Error::other)
 }
 
 /// Renames the backup in `file` after its `owner`, and warns. Each owner has one such name, which bounds the files of two
@@ -102,22 +96,13 @@ fn move_aside(file: &Path, owner: &Owner) -> Result<(), Failure> {
     if Owner::of(&aside)?.is_some_and(|other| other != *owner) {
         return Err(cannot_save(file, format!("it holds {content}, and {to} holds a third; move that away")));
     }
-    rename_durably(file, &aside)
+    fs::rename(file, &aside)
         .map_err(|error| cannot_save(file, format!("cannot move it to {to}: {error}")))?;
     let advice = match owner {
         Owner::Cluster(_) => "unless you have restored the cluster, its seeds may have lost their data",
         Owner::Unknown(_) => "`coterie backup verify` gives the cause",
     };
     diagnostics::print_line(&format!("warning: {from} held {content}, which is now in {to}; {advice}"));
-    Ok(())
-}
-
-fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    // Other systems cannot open a directory as a file.
-    if let Some(directory) = std::path::absolute(to)?.parent().filter(|_| cfg!(unix)) {
-        File::open(directory)?.sync_all()?;
-    }
     Ok(())
 }
 

@@ -9,7 +9,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use coterie_common::net::key_file::{generate_key, read_key, rotate_key};
-use coterie_common::net::platform::{Readers, older_log, replace_file};
+use coterie_common::net::platform::{
+    Readers, older_log, open_replacement, remove_temporary_files, replace_file,
+};
 use coterie_local_cluster::Tail;
 
 use crate::common::{ClusterLogs, TestCluster, command, run, wait_until};
@@ -57,8 +59,11 @@ fn replaced_file_keeps_its_mode_unless_that_exposes_a_secret() {
     for (readers, before, after) in [
         (Readers::All, 0o666, 0o666),
         (Readers::All, 0o640, 0o640),
-        (Readers::Owner, 0o640, 0o640),
+        (Readers::Owner, 0o640, 0o600),
         (Readers::Owner, 0o644, 0o600),
+        (Readers::Service, 0o640, if rustix::process::geteuid().is_root() { 0o640 } else { 0o600 }),
+        (Readers::Service, 0o660, 0o600),
+        (Readers::Service, 0o644, 0o600),
     ] {
         fs::set_permissions(&file, PermissionsExt::from_mode(before)).unwrap();
         let inode = file.metadata().unwrap().ino();
@@ -66,6 +71,30 @@ fn replaced_file_keeps_its_mode_unless_that_exposes_a_secret() {
         assert_eq!(file.metadata().unwrap().mode() & 0o777, after, "{readers:?} {before:o}");
         assert_ne!(file.metadata().unwrap().ino(), inode, "the replacement must be atomic");
     }
+}
+
+#[test]
+fn unfinished_replacement_is_private_and_leaves_no_file_for_ever() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("state");
+    for name in ["state", ".state.swp", ".other.a1B2c3"] {
+        fs::write(directory.path().join(name), "old").unwrap();
+    }
+    let mut new = open_replacement(&file, Readers::Owner).unwrap();
+    assert_eq!(new.metadata().unwrap().mode() & 0o777, 0o600);
+    new.write_all(b"new").unwrap();
+    // A kill runs no destructor.
+    std::mem::forget(new);
+    // A kill just before the rename leaves such names.
+    for name in [".state.a1B2c3", ".coterie-0123456789abcdef.new"] {
+        fs::write(directory.path().join(name), "new").unwrap();
+    }
+    remove_temporary_files(directory.path(), &["state"]);
+    let mut names: Vec<_> =
+        fs::read_dir(directory.path()).unwrap().map(|it| it.unwrap().file_name()).collect();
+    names.sort();
+    assert_eq!(names, [".other.a1B2c3", ".state.swp", "state"]);
+    assert_eq!(read(&file), "old");
 }
 
 #[test]

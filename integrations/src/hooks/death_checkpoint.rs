@@ -64,7 +64,7 @@ impl Checkpoint {
     /// Replaces both files.
     pub(crate) fn write(&self, file: &Path) -> Result<(), String> {
         let write = |file: &Path, text: &str| {
-            replace_file(file, text.as_bytes(), Readers::All)
+            replace_file(file, text.as_bytes(), Readers::Owner)
                 .map_err(|error| format!("cannot write {}: {error}", file.display()))
         };
         let position = format!("{:032x} {}", u128::from_be_bytes(self.cluster.0), self.epoch);
@@ -72,20 +72,16 @@ impl Checkpoint {
         // The user has not named the second file, so it may be another program's.
         let is_own = |text: String| text.trim().is_empty() || parse_timed(&text).is_some();
         let is_foreign = time_file(file).is_file() && !read_text(&time_file(file)).is_ok_and(is_own);
-        let time_written = if is_foreign {
-            Err(format!("will not overwrite {}, because Coterie did not write it", time_file(file).display()))
+        if is_foreign {
+            tracing::warn!(
+                "--on-death-file: will not overwrite {}, because Coterie did not write it; a restore of the seeds may \
+                 go unnoticed",
+                time_file(file).display()
+            );
         } else {
-            write(&time_file(file), &timed)
-        };
-        // If only `file` itself is writable, as in a read-only directory, fencing must go on without the time.
-        if time_written.is_err() && !is_foreign && time_file(file).exists() {
-            return time_written;
+            write(&time_file(file), &timed)?;
         }
-        write(file, &format!("{position}\n"))?;
-        if let Err(reason) = time_written {
-            tracing::warn!("--on-death-file: {reason}; a restore of the seeds may go unnoticed");
-        }
-        Ok(())
+        write(file, &format!("{position}\n"))
     }
 }
 
@@ -153,6 +149,21 @@ mod tests {
         for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
             std::fs::write(file.path(), bytes).unwrap();
             assert_eq!(Checkpoint::read(file.path()).unwrap().unwrap().epoch, Epoch(6));
+        }
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn readable_checkpoint_becomes_private() {
+        use std::os::unix::fs::PermissionsExt;
+
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("done");
+        std::fs::write(&file, "").unwrap();
+        std::fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).unwrap();
+        Checkpoint::at(&record(&[(6, 60)]), Epoch(6)).write(&file).unwrap();
+        for file in [time_file(&file), file] {
+            assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         }
     }
 

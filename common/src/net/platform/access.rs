@@ -9,20 +9,13 @@ use std::path::Path;
 /// Who may read a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readers {
-    /// The umask decides who may read a new file. An existing file keeps its mode.
+    /// A file for other programs, such as a hosts file. The umask decides who may read a new file. An existing file keeps
+    /// its owner, its group and its mode.
     All,
-    /// Only the owner may read a new file. An existing file keeps its mode, unless that gives access to all users.
+    /// A private file. It has mode 0600, whatever mode it had before. An existing file keeps its owner.
     Owner,
-}
-
-/// Whether a new file can take the place of an old one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Inherited {
-    /// Everyone who should read the old file can read the new one.
-    KeepsReaders,
-    /// This process may not set the owner or the group, and the mode admits nobody else.
-    #[cfg_attr(not(unix), allow(dead_code))]
-    LocksOutReaders,
+    /// A key or a token. It is private too, but a file that root shares with only a service's group keeps its mode.
+    Service,
 }
 
 /// Returns the mode of a secret file if it admits more users than it should.
@@ -46,51 +39,41 @@ fn is_exposed(owner: u32, mode: u32) -> bool {
     mode & forbidden != 0
 }
 
-/// Creates a file that only its owner may write. Fails if the file exists.
-pub(super) fn public_file(path: &Path) -> io::Result<File> {
-    let mut options = File::options();
-    #[cfg(unix)]
-    options.mode(0o644);
-    options.write(true).create_new(true).open(path)
-}
-
-/// Gives `new` the owner, the group and the mode of the file `old` in `directory`, as far as this process may.
+/// Gives the private file `new` the owner, the group and the mode that `readers` takes from the file `old` in `directory`.
+///
+/// Fails with `PermissionDenied` if a file for all readers would lose some, because this process may not set its owner.
 #[cfg(unix)]
 pub(super) fn inherit_access(
     new: &File,
     old: &Metadata,
     directory: &Path,
     readers: Readers,
-) -> io::Result<Inherited> {
-    let is_secret = readers == Readers::Owner;
+) -> io::Result<()> {
     // In a directory such as /tmp, any user could have created the old file in order to be given the secret.
-    if is_secret && directory.metadata()?.mode() & 0o002 != 0 {
-        return Ok(Inherited::KeepsReaders);
+    if readers != Readers::All && directory.metadata()?.mode() & 0o002 != 0 {
+        return Ok(());
     }
     let has_group = fchown(new, None, Some(old.gid())).is_ok();
-    let is_narrowed = is_secret && (old.mode() & 0o007 != 0 || !has_group);
-    let mode = if is_narrowed { 0o600 } else { old.mode() & 0o777 };
-    // Some file systems, such as FAT and SMB shares, have one fixed mode and reject any other.
-    let _ = new.set_permissions(PermissionsExt::from_mode(mode));
+    let keeps_mode = match readers {
+        Readers::All => true,
+        Readers::Owner => false,
+        Readers::Service => has_group && old.uid() == 0 && !is_exposed(old.uid(), old.mode()),
+    };
+    if keeps_mode {
+        // Some file systems, such as FAT and SMB shares, have one fixed mode and reject any other.
+        let _ = new.set_permissions(PermissionsExt::from_mode(old.mode() & 0o777));
+    }
     let has_owner = fchown(new, Some(old.uid()), None).is_ok();
-    let keeps_readers = (has_owner && (has_group || old.mode() & 0o040 == 0)) || mode & 0o004 != 0;
-    Ok(if keeps_readers { Inherited::KeepsReaders } else { Inherited::LocksOutReaders })
+    let keeps_readers = (has_owner && (has_group || old.mode() & 0o040 == 0)) || old.mode() & 0o004 != 0;
+    if readers == Readers::All && !keeps_readers {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
+    Ok(())
 }
 
 /// Does nothing, because a new file inherits its directory's permissions.
 #[cfg(not(unix))]
-pub(super) fn inherit_access(_: &File, _: &Metadata, _: &Path, _: Readers) -> io::Result<Inherited> {
-    Ok(Inherited::KeepsReaders)
-}
-
-/// Makes `file` private if all users may access it.
-pub(super) fn restrict_access(file: &File) -> io::Result<()> {
-    #[cfg(unix)]
-    if file.metadata()?.mode() & 0o007 != 0 {
-        file.set_permissions(PermissionsExt::from_mode(0o600))?;
-    }
-    #[cfg(not(unix))]
-    let _ = file;
+pub(super) fn inherit_access(_: &File, _: &Metadata, _: &Path, _: Readers) -> io::Result<()> {
     Ok(())
 }
 

@@ -38,7 +38,7 @@ pub use no_pidfd::Process;
 #[cfg(target_os = "linux")]
 pub use pidfd::Process;
 pub use private::{PRIVATE_MODE, create_private_directory, limit_mode, make_own_files_private, open_private};
-pub use replace::{regular_target, replace_file};
+pub use replace::{open_replacement, regular_target, remove_temporary_files, replace_file};
 pub use text_file::read_text;
 #[cfg(unix)]
 pub use unix::{

@@ -1,22 +1,23 @@
 //! Replaces the content of a file that someone else may have set up.
 //!
-//! The usual way is atomic: write a temporary file, sync it and rename it. The new file gets the owner and the mode of
-//! the old one, and symbolic links stay links. Where a rename is impossible or would lock out the file's readers, the
-//! file is overwritten in place. A pipe or a character device is written to, and never replaced.
+//! `atomic-write-file` writes a temporary file, syncs it and renames it. Symbolic links stay links. A pipe or a character
+//! device is written to, and never replaced.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use super::access::{Inherited, Readers, inherit_access, open_without_waiting, restrict_access};
-use super::private_file;
-use crate::base::clock::entropy;
-use crate::base::log_event::hex;
+use atomic_write_file::AtomicWriteFile;
+
+use super::access::{Readers, inherit_access, open_without_waiting};
 
 /// The maximum length of a chain of symbolic links. It equals the limit of Linux.
 const LINKS_MAX: usize = 40;
 
 /// Replaces the content of `path` with `content`, or creates the file. An error does not name the file.
+///
+/// A private file is replaced atomically or not at all. One for [`Readers::All`] is overwritten in place if it is mounted
+/// on its own, if its directory is not writable, or if a new file would lock out its readers.
 pub fn replace_file(path: &Path, content: &[u8], readers: Readers) -> io::Result<()> {
     let Some(target) = regular_target(path)? else {
         #[cfg(unix)]
@@ -26,15 +27,62 @@ pub fn replace_file(path: &Path, content: &[u8], readers: Readers) -> io::Result
         }
         return open_without_waiting(path)?.write_all(content);
     };
-    let old = fs::metadata(&target).ok();
-    let temporary = target.with_file_name(format!(".coterie-{}.new", hex(&entropy()[..8])));
-    let renamed = write_and_rename(&temporary, &target, content, old.as_ref(), readers);
-    // The temporary file is gone after a rename, and may never have been created.
-    let _ = fs::remove_file(&temporary);
-    match renamed {
-        // The directory is read-only, or the file is a mount point.
-        Err(error) if old.is_some() && forbids_rename(&error) => overwrite(&target, content, readers),
+    let replaced = open_replacement(&target, readers).and_then(|mut file| {
+        file.write_all(content)?;
+        file.commit()
+    });
+    match replaced {
+        Err(error) if forbids_rename(&error) && target.exists() => match readers {
+            Readers::All => overwrite(&target, content),
+            Readers::Owner | Readers::Service => Err(io::Error::new(
+                error.kind(),
+                format!("{error}; make its directory writable, and do not mount the file on its own"),
+            )),
+        },
         result => result,
+    }
+}
+
+/// Opens the readable and writable file that replaces the regular file `target` when it is committed.
+///
+/// On most file systems of Linux, the new file has no name before the commit, so a kill rarely leaves it behind.
+pub fn open_replacement(target: &Path, readers: Readers) -> io::Result<AtomicWriteFile> {
+    let target = std::path::absolute(target)?;
+    let old = fs::metadata(&target).ok();
+    let mut options = AtomicWriteFile::options();
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::OpenOptionsExt;
+
+        use atomic_write_file::unix::OpenOptionsExt as _;
+
+        // The library would keep a mode that exposes a secret, and would drop the group if it may not set the owner.
+        options.preserve_mode(false).preserve_owner(false);
+        options.mode(if old.is_none() && readers == Readers::All { 0o644 } else { 0o600 });
+    }
+    let file = options.read(true).open(&target)?;
+    if let Some(old) = old {
+        inherit_access(&file, &old, target.parent().unwrap_or(&target), readers)?;
+    }
+    Ok(file)
+}
+
+/// Removes the temporary files that killed writers have left in `directory`, for the files whose names begin with one of
+/// `own`. The caller must hold the directory's lock.
+pub fn remove_temporary_files(directory: &Path, own: &[&str]) {
+    let is_temporary = |name: &str| {
+        let Some((target, suffix)) = name.strip_prefix('.').and_then(|it| it.rsplit_once('.')) else {
+            return false;
+        };
+        let is_random = suffix.len() == 6 && suffix.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        // The second form is that of release 0.5.0.
+        (is_random && own.iter().any(|own| target.starts_with(own)))
+            || (target.starts_with("coterie-") && suffix == "new")
+    };
+    let entries = directory.read_dir().into_iter().flatten().flatten();
+    for entry in entries.filter(|entry| entry.file_name().to_str().is_some_and(is_temporary)) {
+        // A file that stays only takes up space.
+        let _ = fs::remove_file(entry.path());
     }
 }
 
@@ -62,45 +110,14 @@ pub fn regular_target(path: &Path) -> io::Result<Option<PathBuf>> {
     Err(io::Error::other("too many levels of symbolic links"))
 }
 
-fn write_and_rename(
-    temporary: &Path,
-    target: &Path,
-    content: &[u8],
-    old: Option<&Metadata>,
-    readers: Readers,
-) -> io::Result<()> {
-    let directory = target.parent().unwrap_or(target);
-    let mut file = match (old, readers) {
-        (None, Readers::All) => super::access::public_file(temporary)?,
-        (Some(_), _) | (None, Readers::Owner) => private_file(temporary)?,
-    };
-    if let Some(old) = old
-        && inherit_access(&file, old, directory, readers)? == Inherited::LocksOutReaders
-        && overwrite(target, content, readers).is_ok()
-    {
-        return Ok(());
-    }
-    file.write_all(content)?;
-    // Sync before the rename. Otherwise a power failure could leave an empty file.
-    file.sync_all()?;
-    drop(file);
-    fs::rename(temporary, target)?;
-    // Some systems and file systems cannot sync a directory.
-    let _ = File::open(directory).and_then(|directory| directory.sync_all());
-    Ok(())
-}
-
 fn forbids_rename(error: &io::Error) -> bool {
     [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem, ErrorKind::ResourceBusy]
         .contains(&error.kind())
 }
 
 /// Overwrites a file in place. It is truncated last, so that a reader never finds it empty.
-fn overwrite(target: &Path, content: &[u8], readers: Readers) -> io::Result<()> {
+fn overwrite(target: &Path, content: &[u8]) -> io::Result<()> {
     let mut file = File::options().write(true).open(target)?;
-    if readers == Readers::Owner {
-        restrict_access(&file)?;
-    }
     file.write_all(content)?;
     file.set_len(content.len() as u64)?;
     file.sync_all()

@@ -92,7 +92,7 @@ pub fn rotate_key(file: &Path) -> Result<PublicKey, Failure> {
     let key = read_key(file)?.rotated(SecretKey::from_bytes(entropy()));
     let changes = key.changes.iter().map(|change| format!("{change}\n"));
     let text = key.secret.to_text() + "\n" + &changes.collect::<String>();
-    replace_file(file, text.as_bytes(), Readers::Owner).map_err(|error| {
+    replace_file(file, text.as_bytes(), Readers::Service).map_err(|error| {
         let file = file.display();
         Failure::running(format!("{file}: {error}; rotate a writable copy of the key, and then install that"))
     })?;

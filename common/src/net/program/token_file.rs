@@ -58,7 +58,7 @@ pub fn write_token(file: &Path, token: &Token) -> Result<(), Failure> {
     check_replaceable(file).map_err(|cause| {
         Failure::usage(format!("{name}: will not overwrite this file, because {cause}; choose another file"))
     })?;
-    replace_file(file, format!("{token}\n").as_bytes(), Readers::Owner)
+    replace_file(file, format!("{token}\n").as_bytes(), Readers::Service)
         .map_err(|error| Failure::running(format!("{name}: {error}")))
 }
 
