@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
 
+use coterie_common::base::text;
 use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::startup::Startup;
 use coterie_common::net::tcp::Bound;
@@ -221,7 +222,7 @@ impl Join {
         if let Some(file) = self.core.token_file.take() {
             use_token_file(&mut self.core, file)?;
         } else if let Some(token) = self.token {
-            let token = token.trim_start_matches('\u{feff}').trim().parse();
+            let token = text::decode(token.as_bytes()).map_err(drop).and_then(|text| text.trim().parse());
             let problem = "the join token is malformed; pass the text that `coterie token` prints";
             self.core.token = Some(token.map_err(|()| Error::Usage(problem.to_owned()))?);
         }

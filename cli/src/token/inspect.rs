@@ -5,6 +5,7 @@ use std::path::Path;
 
 use coterie_common::Token;
 use coterie_common::base::clock::wall;
+use coterie_common::base::text;
 use coterie_common::net::Failure;
 use coterie_common::net::token_file::read_token;
 use serde_json::json;
@@ -67,8 +68,12 @@ fn read(file: &Path) -> Result<Token, Failure> {
     if file != Path::new("-") {
         return read_token(file);
     }
-    let text = io::read_to_string(io::stdin().take(STDIN_BYTES_MAX))
-        .map_err(|error| Failure::usage(format!("stdin: {error}; pass the name of the file instead")))?;
-    let token = text.trim_start_matches('\u{feff}').trim().parse();
+    let mut bytes = Vec::new();
+    io::stdin()
+        .take(STDIN_BYTES_MAX)
+        .read_to_end(&mut bytes)
+        .map_err(|error| Failure::usage(format!("stdin: {error}")))?;
+    let token =
+        text::decode(&bytes).map_err(|error| Failure::usage(format!("stdin {error}")))?.trim().parse();
     token.map_err(|()| Failure::usage("stdin: invalid join token; create one with `coterie token`"))
 }

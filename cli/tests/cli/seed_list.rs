@@ -139,7 +139,7 @@ fn keygen_keeps_a_spreadsheet_export() {
         coterie_common::net::key_file::read_key(&directory.path().join("seed_seed1_5011.key")).unwrap();
     let key = private.secret.public();
     let expected = format!("\u{feff}Our seeds;;\r\nPort;Host;Rack;key\r\n5011;Seed1.;Süd;{key}\r\n;;\r\n");
-    assert_eq!(std::fs::read(&file).unwrap(), utf16(&expected));
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), expected);
 }
 
 #[test]

@@ -43,7 +43,7 @@ def read_token(path: Path) -> str:
     with path.open("rb") as file:
         data = file.read(FILE_BYTES_MAX + 1)
     with contextlib.suppress(UnicodeError):
-        text = re.sub(r"[\s\ufeff]", "", decode_text(data)).lower()
+        text = re.sub(r"\s", "", decode_text(data)).lower()
         # A token has at least a key and a signature.
         if len(data) <= FILE_BYTES_MAX and re.fullmatch("(?:[0-9a-f]{2}){96,}", text):
             return text

@@ -7,6 +7,7 @@ also lets a caller mix the `host:port` and `host,port` formats, and accepts `key
 
 from __future__ import annotations
 
+import codecs
 import csv
 import ipaddress
 import json
@@ -24,6 +25,21 @@ _INVISIBLE = re.compile(r"[^\S\t\r\n]|[\ufeff\u200b\u200e\u200f]")
 _PADDING = " \t\"'\u2018\u2019\u201c\u201d"
 _SEPARATORS = ",;\t"
 _KEY = re.compile(r"\b[0-9a-fA-F]{64}\b")
+_BREAK = re.compile(r"\r\n?|\n")
+
+# A line ends at a line break outside a quoted cell. A spreadsheet puts a comment line into quotes if it contains the
+# separator. The quote in `19" rack` opens no cell.
+_LINE = re.compile(
+    r'(?P<content>(?=[ \t]*"#)|(?:[^"#\r\n]|"[^"\r\n]*"|(?<![^\W_])"[^"]*"|"[^\r\n]*)*)[^\r\n]*(?:\r\n?|\n|\Z)'
+)
+
+_COMMENT = r"//[^\r\n]*(?![^\r\n])|/\*(?:[^*]|\*(?!/))*\*/"
+_GAP = rf"(?:\s|{_COMMENT}|#[^\r\n]*(?![^\r\n]))*"
+_JSON_START = re.compile(rf"""{_GAP}(\{{|\[{_GAP}["'{{\[\]])""")
+_JSON_TOKEN = re.compile(
+    rf"""(?P<comment>{_COMMENT})|"(?:[^"\\]|\\.)*"|'(?P<single>(?:[^'\\]|\\.)*)'|(?P<name>\w+(?=\s*:))|\w+"""
+    rf"|(?P<comma>,(?=(?:\s|{_COMMENT})*[\]}}]))|#"
+)
 
 _HOST_NAMES = {
     "host",
@@ -40,36 +56,39 @@ _HOST_NAMES = {
 _HOST_OR_LABEL_NAMES = {"seed", "seeds", "server", "node", "name"}
 _PORT_NAMES = {"port", "portnumber", "seedport", "tcpport"}
 _KEY_NAMES = {"key", "publickey", "pubkey", "seedkey"}
+_SUM_LABELS = {"total", "totals", "sum"}
 _JSON_NAMES = ("Seed_addresses", "seeds", "Seeds", "seed_addresses", "Seed_Addresses", "SEED_ADDRESSES")
 
 
 def read_seeds(file: str | os.PathLike[str]) -> list[str]:
-    """Returns the lines of a seed list file, for the `seeds` of `join`. Detects the file's encoding."""
-    return re.split(r"\r\n?|\n", decode_text(Path(file).read_bytes()))
+    """Returns the lines of a seed list file, for the `seeds` of `join`."""
+    try:
+        return _BREAK.split(decode_text(Path(file).read_bytes()))
+    except UnicodeError as error:
+        raise UnicodeError(f"{file}: {error}") from None
 
 
 def decode_text(data: bytes) -> str:
-    """Decodes UTF-16, UTF-8 or Latin-1. A byte order mark stays."""
-    if data.startswith(b"\xff\xfe") or data[1:2] == b"\0":
-        text = data.decode("utf-16-le")
-    elif data.startswith((b"\xfe\xff", b"\0")):
-        text = data.decode("utf-16-be")
-    else:
-        try:
-            text = data.decode()
-        except UnicodeDecodeError:
-            text = data.decode("latin-1")
+    """Decodes UTF-8, or UTF-16 with a byte order mark. Removes the mark, and replaces malformed bytes with U+FFFD."""
+    text = data.decode("utf-16" if data.startswith((codecs.BOM_LE, codecs.BOM_BE)) else "utf-8-sig", "replace")
+    if "\0" in text:
+        raise UnicodeError(
+            "has zero bytes, like a workbook or UTF-16 without a byte order mark; save it as plain text in UTF-8"
+        )
     return text
 
 
 def parse(entries: Iterable[str]) -> dict[str, str | None]:
     """Returns each seed's `host:port` and key. The entries are addresses, or the lines or the whole text of a list."""
     text = _INVISIBLE.sub(" ", "\n".join(entry.rstrip("\r\n") for entry in entries))
-    is_json = re.match(r'\s*(\{|\[\s*["{\[\]])', text)
     try:
-        listed = _json_seeds(text) if is_json else _line_seeds(text)
+        listed = _json_seeds(text) if _JSON_START.match(text) else _line_seeds(text)
     except RecursionError:
         raise ValueError("the seed list is nested too deeply; expected an array of seeds") from None
+    except ValueError as error:
+        if "\ufffd" in str(error):
+            raise ValueError(f"{error}; the file is not UTF-8 or UTF-16 text; save it as UTF-8") from None
+        raise
     seeds: dict[str, str | None] = {}
     for address, key in listed:
         seeds[address] = seeds.get(address) or key
@@ -124,12 +143,11 @@ def _heading(cell: str) -> str:
 class _Line:
     """One line of a CSV or text list."""
 
-    def __init__(self, number: int, whole: str) -> None:
+    def __init__(self, number: int, content: str, whole: str) -> None:
         self.number = number
         self.whole = whole
-        # A spreadsheet puts a comment line into quotes if it contains the separator.
-        content = None if whole.lstrip().startswith('"#') else re.match(r'(?:[^"#]|"[^"]*"?)*', whole)
-        self.content = content[0].rstrip() if content else ""
+        self.content = _BREAK.sub(" ", content).rstrip()
+        self.continuations = _BREAK.split(content)[1:]
         self.text = self.content.lstrip()
         self.words = [bare for word in re.split(r"[\s,;]", self.content) if (bare := word.strip(_PADDING))]
 
@@ -146,7 +164,7 @@ class _Line:
 
     def check_quotes(self) -> None:
         if self.content.count('"') % 2:
-            raise ValueError(f"{self.text!r} has an unclosed quote; keep each row on one line")
+            raise ValueError(f"{self.text!r} has an unclosed quote; close or remove it")
 
     def separator(self) -> str | None:
         """Returns the first comma or semicolon outside quotes, or else a tab."""
@@ -253,9 +271,38 @@ def _looks_like_seed(line: _Line, announced: str | None) -> bool:
         return False
 
 
+def _lines(text: str) -> Iterator[_Line]:
+    number = 1
+    for match in _LINE.finditer(text):
+        yield _Line(number, match["content"], match[0])
+        number += len(_BREAK.findall(match[0]))
+
+
+def _check_rows(line: _Line, rows: list[_Seed], header: _Header | None, announced: str | None) -> None:
+    """Fails if `line`, which has given `rows`, could mean other seeds."""
+    # A spreadsheet's row of sums is also a valid seed.
+    if len(rows) == 1 and not rows[0][1] and (host := rows[0][0].rpartition(":")[0]) in _SUM_LABELS:
+        separator = header.separator if header else announced or line.separator()
+        if separator and host in map(str.lower, line.cells(separator)):
+            raise ValueError(
+                f"{line.text!r} looks like a row of sums; remove it, or write the host as `{host}.` if it is a seed"
+            )
+    # Two stray quotes would turn the rows between them into a note.
+    for part in line.continuations:
+        inner = _Line(line.number, part.replace('"', ""), "")
+        try:
+            hidden = [header.row(inner)] if header else _plain_rows(inner, announced) if inner.words else []
+        except ValueError:
+            continue
+        if not set(hidden) <= set(rows):
+            raise ValueError(
+                f"{part!r} looks like a seed, but is inside the quotes that open on this line; "
+                "close them, or reword the note"
+            )
+
+
 def _line_seeds(text: str) -> list[_Seed]:
-    lines = [_Line(number, whole) for number, whole in enumerate(re.split(r"\r\n?|\n", text), 1)]
-    lines = [line for line in lines if line.words]
+    lines = [line for line in _lines(text) if line.words]
     announced = None
     if lines and (sep := re.fullmatch(r"(?i)sep=(.?)[,;\t]*", lines[0].text.strip('"'))):
         announced = sep[1] or "\t"
@@ -263,6 +310,7 @@ def _line_seeds(text: str) -> list[_Seed]:
     header = _find_header(lines, announced or _SEPARATORS)
     seeds: list[_Seed] = []
     for line in lines:
+        known = len(seeds)
         with line.in_errors():
             if header is None:
                 try:
@@ -278,6 +326,7 @@ def _line_seeds(text: str) -> list[_Seed]:
                     raise ValueError(f"{line.text!r} looks like a seed, but the header is on line {header.line}")
             elif line.cells(header.separator) != header.names:
                 seeds.append(header.row(line))
+            _check_rows(line, seeds[known:], header, announced)
     return seeds
 
 
@@ -312,8 +361,19 @@ def _json_seed(item: object) -> _Seed:
             raise ValueError(f"{other!r} is not an IP address or a host name with a port")
 
 
+def _strict_json(token: re.Match[str]) -> str:
+    """Rewrites what the nodes accept and `json` does not: comments, trailing commas, single quotes and bare names."""
+    if token[0] == "#":
+        raise ValueError("a comment in JSON starts with //, not with #")
+    if token["single"] is not None:
+        return '"' + re.sub(r'\\.|"', lambda it: {"\\'": "'", '"': '\\"'}.get(it[0], it[0]), token["single"]) + '"'
+    if token["name"]:
+        return f'"{token[0]}"'
+    return re.sub(r"\S", " ", token[0]) if token["comment"] or token["comma"] else token[0]
+
+
 def _json_seeds(text: str) -> list[_Seed]:
-    items: object = json.loads(text, object_pairs_hook=_Object)
+    items: object = json.loads(_JSON_TOKEN.sub(_strict_json, text), object_pairs_hook=_Object)
     declared = None
     if isinstance(items, _Object):
         declared = items.get("num_seeds")

@@ -256,10 +256,10 @@ class TokenFileTest(unittest.TestCase):
             file, token = pathlib.Path(directory) / "token", "ab" * 110
             with self.assertRaises(FileNotFoundError):
                 JoinToken(file)
-            for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-be"):
+            for encoding in ("utf-8", "utf-8-sig", "utf-16"):
                 file.write_text(f" {token}\r\n", encoding)
                 self.assertEqual(read_token(file), token)
-            for content in (b"", b"\xff\xfea", b"ab" * 40_000):
+            for content in (b"", b"\xff\xfea", token.encode("utf-16-be"), b"ab" * 40_000):
                 file.write_bytes(content)
                 with self.assertRaisesRegex(ValueError, "holds no join token"):
                     read_token(file)

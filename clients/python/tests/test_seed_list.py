@@ -23,9 +23,9 @@ class SeedListTest(unittest.TestCase):
                 entries = [entry.rpartition("@") for entry in inline.split()]
                 expected = [(address, key or None) for key, _, address in entries]
                 self.assertEqual(list(wire.seeds([inline]).items()), expected)
-                for encoding in ("utf-8", "utf-16", "utf-16-be"):
+                for mark, encoding in (("", "utf-8"), ("\ufeff", "utf-8"), ("", "utf-16"), ("\ufeff", "utf-16-be")):
                     with self.subTest(text=text, encoding=encoding):
-                        file.write_bytes(text.encode(encoding))
+                        file.write_bytes((mark + text).encode(encoding))
                         self.assertEqual(list(wire.seeds(coterie.read_seeds(file)).items()), expected)
 
     def test_ambiguous_lists_are_rejected(self):
@@ -37,8 +37,18 @@ class SeedListTest(unittest.TestCase):
                 with self.assertRaises(ValueError) as raised:
                     wire.seeds([text])
                 self.assertIn(cause, str(raised.exception))
-                if not text.startswith(("{", '["', "[{")):
+                if not text.startswith(("{", '["', "[{", "#")):
                     self.assertIn(f"line {line}:", str(raised.exception))
+
+    def test_code_page_is_read_only_in_ignored_text(self):
+        with tempfile.TemporaryDirectory() as directory:
+            file = Path(directory) / "list"
+            file.write_bytes(b"Seeds in Z\xfcrich\r\na,1 # S\xfcd\r\n")
+            self.assertEqual(list(wire.seeds(coterie.read_seeds(file))), ["a:1"])
+            for content, cause in ((b"a,\xa01", "save it as UTF-8"), (b"a\0,\x001\0", "without a byte order mark")):
+                file.write_bytes(content)
+                with self.assertRaisesRegex(ValueError, cause):
+                    wire.seeds(coterie.read_seeds(file))
 
     def test_deep_nesting_is_rejected(self):
         # The shallower ones may pass the JSON decoder, and fail while the error is formatted.

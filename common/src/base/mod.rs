@@ -13,4 +13,5 @@ pub mod log_event;
 pub mod majority;
 pub mod rng;
 pub mod short_line;
+pub mod text;
 pub mod version;

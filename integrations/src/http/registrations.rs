@@ -7,6 +7,7 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use coterie_common::Health;
+use coterie_common::base::text;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -149,8 +150,10 @@ fn store(shared: &HttpState) -> Result<Registrations, Problem> {
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8], example: &str) -> Result<T, Problem> {
-    // An editor may have put a byte order mark before the file that `curl` sends.
-    serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body))
+    // `curl` sends a file as the editor has saved it.
+    let text =
+        text::decode(body).map_err(|error| Problem::bad_request(format!("the request body {error}")))?;
+    serde_json::from_str(&text)
         .map_err(|error| Problem::bad_request(format!("{error}; send a JSON object such as {example}")))
 }
 

@@ -2,38 +2,45 @@
 
 use std::fmt;
 
-use serde::de::{self, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, DeserializeOwned, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::{LocatedSeed, Problem, SeedEntry, is_blank, parse_address, parse_cells};
+use crate::base::text::json_syntax;
 
 /// The error for an object that lacks the key of the seeds.
 const FORMATS: &str = r#"missing key Seed_addresses; expected {"Seed_addresses": [{"Host": "10.0.0.1", "Port": 5011}]} or ["10.0.0.1:5011"]"#;
 
 /// Whether `text` is meant as JSON. A line of addresses can also begin with a bracket, as `[::1]:5011` does.
 pub(super) fn is_json(text: &str) -> bool {
-    let mut visible = text
-        .split(['\r', '\n'])
-        .filter(|line| !is_comment(line))
-        .flat_map(str::chars)
-        .filter(|&c| !is_blank(c));
-    matches!(
-        (visible.next(), visible.next()),
-        (Some('{'), _) | (Some('['), None | Some('"' | '{' | '[' | ']'))
-    )
+    let start = skip_comments(text);
+    match start.strip_prefix('[').map(skip_comments) {
+        Some(items) => items.is_empty() || items.starts_with(['"', '\'', '{', '[', ']']),
+        None => start.starts_with('{'),
+    }
 }
 
-fn is_comment(line: &str) -> bool {
-    ["#", "//"].iter().any(|start| line.trim_start_matches(is_blank).starts_with(start))
+/// Removes leading white space and comments. JSON has no `#` comments, but its error for one is the clearer one.
+fn skip_comments(mut text: &str) -> &str {
+    loop {
+        text = text.trim_start_matches(is_blank);
+        text = if let Some(comment) = text.strip_prefix("/*") {
+            comment.split_once("*/").unwrap_or_default().1
+        } else if text.starts_with('#') || text.starts_with("//") {
+            text.split_once(['\r', '\n']).unwrap_or_default().1
+        } else {
+            return text;
+        };
+    }
 }
 
 pub(super) fn parse(text: &str) -> Result<Vec<LocatedSeed>, Problem> {
-    // serde_json counts only LF as a line ending, and accepts only ASCII white space.
+    // The parser counts only LF as a line ending, and does not skip every invisible character.
     let text =
         text.replace("\r\n", "\n").replace('\r', "\n").replace(|c: char| !c.is_ascii() && is_blank(c), " ");
     let Seeds(seeds) =
-        if text.trim_start().starts_with('[') { from_str(&text)? } else { parse_object(&text)? };
+        if skip_comments(&text).starts_with('[') { from_str(&text)? } else { parse_object(&text)? };
     Ok(seeds.into_iter().map(|seed| (None, seed)).collect())
 }
 
@@ -69,16 +76,13 @@ fn parse_object(text: &str) -> Result<Seeds, Problem> {
     }
 }
 
-fn from_str<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Problem> {
-    serde_json::from_str(text).map_err(|error| {
-        let is_at_comment = text.lines().nth(error.line().saturating_sub(1)).is_some_and(is_comment);
-        let message = if is_at_comment {
-            "JSON allows no comments; remove this line".to_owned()
-        } else {
-            error.to_string()
+fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Problem> {
+    jsonc_parser::parse_to_serde_value(text, &json_syntax()).map_err(|error| {
+        let message = match text.as_bytes().get(error.range().start) {
+            Some(b'#') => "a comment in JSON starts with //, not with #".to_owned(),
+            Some(_) | None => error.kind().to_string(),
         };
-        let position = format!(" at line {} column {}", error.line(), error.column());
-        (Some(error.line()), message.trim_suffix(&position).to_owned())
+        (Some(error.line_display()), message)
     })
 }
 

@@ -1,16 +1,19 @@
 //! One line of a CSV or text list.
 //!
-//! The `csv` crate reads each line separately. A stray quote therefore cannot swallow the rows below it, and a comment
-//! can follow a row.
+//! The `csv` crate reads each line separately, so that a comment can follow a row. A line break inside a quoted cell does
+//! not end the line.
 
 use super::is_blank;
 
 /// The separators that need no `sep=` line.
 pub(super) const SEPARATORS: [u8; 3] = *b",;\t";
 
+/// The characters of a line ending.
+pub(super) const BREAKS: [char; 2] = ['\r', '\n'];
+
 #[derive(Clone, Copy)]
 pub(super) struct Line<'a> {
-    /// The line's number, from 1.
+    /// The number of the line's start in the file, from 1.
     pub(super) number: usize,
     /// The text before the comment, without trailing white space.
     pub(super) content: &'a str,
@@ -18,22 +21,42 @@ pub(super) struct Line<'a> {
     pub(super) rest: &'a str,
 }
 
-/// Splits `text` at each LF, CRLF and CR. The lines' `content` and `rest` add up to `text`.
+/// Splits `text` at each LF, CRLF and CR outside a quoted cell. The lines' `content` and `rest` add up to `text`.
 pub(super) fn split(mut text: &str) -> Vec<Line<'_>> {
-    let mut lines = Vec::new();
+    let (mut lines, mut number) = (Vec::new(), 1);
     while !text.is_empty() {
+        let end = content_end(text);
         let ending = |at: usize| at + if text[at..].starts_with("\r\n") { 2 } else { 1 };
-        let (line, later) = text.split_at(text.find(['\r', '\n']).map_or(text.len(), ending));
-        // A spreadsheet puts a comment line into quotes if it contains the separator.
-        let comment = match line.trim_start_matches(is_blank) {
-            start if start.starts_with("\"#") => Some(0),
-            _ => unquoted(line).find(|&(_, c)| c == '#').map(|(at, _)| at),
-        };
-        let content = line[..comment.unwrap_or(line.len())].trim_end_matches(is_blank);
-        lines.push(Line { number: lines.len() + 1, content, rest: &line[content.len()..] });
+        let (line, later) = text.split_at(text[end..].find(BREAKS).map_or(text.len(), |at| ending(end + at)));
+        let content = line[..end].trim_end_matches(is_blank);
+        lines.push(Line { number, content, rest: &line[content.len()..] });
+        number += line.matches(BREAKS).count() - line.matches("\r\n").count();
         text = later;
     }
     lines
+}
+
+/// Returns the position of the comment or the line break that ends the content of the first line in `text`.
+fn content_end(text: &str) -> usize {
+    let find = |from: usize, wanted: &[char]| text[from..].find(wanted).map_or(text.len(), |at| from + at);
+    // A spreadsheet puts a comment line into quotes if it contains the separator.
+    if text[..find(0, &BREAKS)].trim_start_matches(is_blank).starts_with("\"#") {
+        return 0;
+    }
+    let mut from = 0;
+    loop {
+        let at = find(from, &['"', '#', '\r', '\n']);
+        if !text[at..].starts_with('"') {
+            return at;
+        }
+        let closing = find(at + 1, &['"']);
+        // The quote in `19" rack` opens no cell.
+        let is_stray = text[..at].ends_with(char::is_alphanumeric) && text[at..closing].contains(BREAKS);
+        if closing == text.len() || is_stray {
+            return find(at, &BREAKS);
+        }
+        from = closing + 1;
+    }
 }
 
 /// Returns the characters of `text` that are outside double quotes, with their positions.
@@ -85,7 +108,7 @@ impl<'a> Line<'a> {
     pub(super) fn check_quotes(&self) -> Result<(), String> {
         match self.content.matches('"').count() % 2 {
             0 => Ok(()),
-            _ => Err(format!("{:?} has an unclosed quote; keep each row on one line", self.text())),
+            _ => Err(format!("{:?} has an unclosed quote; close or remove it", self.text())),
         }
     }
 
@@ -98,6 +121,8 @@ impl<'a> Line<'a> {
         let mut reader = csv::ReaderBuilder::new()
             .has_headers(false)
             .delimiter(separator)
+            // UTF-8 never has this byte, so no line break ends the record.
+            .terminator(csv::Terminator::Any(0xff))
             .from_reader(self.content.as_bytes());
         // One line of UTF-8 in memory has at most one record, and reading it cannot fail.
         let record = reader.records().next().and_then(Result::ok).unwrap_or_default();
@@ -115,8 +140,6 @@ impl<'a> Line<'a> {
         // Writing one record to memory cannot fail.
         let _ = writer.write_record(&cells);
         drop(writer);
-        // The reader skips a byte order mark.
-        let mark = if self.content.starts_with('\u{feff}') { "\u{feff}" } else { "" };
-        format!("{mark}{}{}", String::from_utf8_lossy(&row).trim_end_matches('\n'), self.rest)
+        format!("{}{}", String::from_utf8_lossy(&row).trim_end_matches('\n'), self.rest)
     }
 }

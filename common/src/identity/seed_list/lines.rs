@@ -6,13 +6,16 @@
 use std::net::IpAddr;
 
 use super::header::{Header, is_host_heading};
-use super::line::{self, Line, bare};
+use super::line::{self, BREAKS, Line, bare};
 use super::{LocatedSeed, Problem, SeedEntry, is_blank, parse_address, parse_cells, split_host_port};
 use crate::PublicKey;
 
 /// Ends the error for a line that may be a title or a header.
 pub(super) const FIRST_LINE_HINT: &str =
     "if this is a title, put # before it; a header must name the columns host and port";
+
+/// The labels of a spreadsheet's row of sums, in lower case.
+const SUM_LABELS: [&str; 3] = ["total", "totals", "sum"];
 
 /// A parsed CSV or text list.
 pub(super) struct Table<'a> {
@@ -43,7 +46,9 @@ impl<'a> Table<'a> {
         let header = Header::find(&filled, announced)?;
         let mut table = Table { lines, header, header_lines: Vec::new(), rows: Vec::new() };
         for line in &filled {
-            table.read(line, announced).map_err(|problem| (Some(line.number), problem))?;
+            let known = table.rows.len();
+            let read = table.read(line, announced).and_then(|()| table.check_rows(line, known, announced));
+            read.map_err(|problem| (Some(line.number), problem))?;
         }
         Ok(table)
     }
@@ -85,6 +90,37 @@ impl<'a> Table<'a> {
         Ok(())
     }
 
+    /// Fails if `line`, which has added the rows after the first `known` ones, could mean other seeds.
+    fn check_rows(&self, line: &Line<'_>, known: usize, announced: Option<u8>) -> Result<(), String> {
+        let rows = &self.rows[known..];
+        // A spreadsheet's row of sums is also a valid seed, for which a bootstrap would wait for ever.
+        if let [Row { seed: SeedEntry { host, key: None, .. }, key_cell: Some((separator, _)), .. }] = rows
+            && SUM_LABELS.contains(&host.as_str())
+            && line.cells(*separator).iter().any(|cell| cell.eq_ignore_ascii_case(host))
+        {
+            return Err(format!(
+                "{:?} looks like a row of sums; remove it, or write the host as `{host}.` if it is a seed",
+                line.text()
+            ));
+        }
+        // Two stray quotes would turn the rows between them into a note.
+        for part in line.content.split(BREAKS).skip(1) {
+            let content = part.replace('"', "");
+            let inner = Line { content: &content, rest: "", ..*line };
+            let hidden = match &self.header {
+                Some(header) => named_row(&inner, header).map(|row| vec![row]),
+                None => plain_rows(&inner, announced),
+            };
+            if hidden.iter().flatten().any(|hidden| rows.iter().all(|row| row.seed != hidden.seed)) {
+                return Err(format!(
+                    "{part:?} looks like a seed, but is inside the quotes that open on this line; close them, or \
+                     reword the note"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn seeds(&self) -> Vec<LocatedSeed> {
         self.rows.iter().map(|row| (Some(row.line), row.seed.clone())).collect()
     }
@@ -98,7 +134,8 @@ impl<'a> Table<'a> {
         let mut lines: Vec<String> =
             self.lines.iter().map(|line| [line.content, line.rest].concat()).collect();
         let mut set = |number: usize, (separator, column): (u8, usize), value: &str| {
-            lines[number - 1] = self.lines[number - 1].with_cell(separator, column, value);
+            let index = self.lines.partition_point(|line| line.number < number);
+            lines[index] = self.lines[index].with_cell(separator, column, value);
         };
         for row in &self.rows {
             if let Some((cell, key)) = row.key_cell.zip(new_key(&row.seed)) {

@@ -4,7 +4,6 @@
 //! `host:port` entries on each line, or JSON. A file must use one format, because a mixture is usually a mistake. The
 //! Python client follows the same rules, and both are tested with `common/tests/seed_lists.json`.
 
-mod encoding;
 mod header;
 mod json;
 mod line;
@@ -17,10 +16,10 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 
-use self::encoding::Encoding;
 use self::lines::Table;
 use crate::PublicKey;
 use crate::base::limits::SEEDS_MAX;
+use crate::base::text;
 
 /// One entry of the seed list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,12 +74,19 @@ impl SeedList {
         SeedList::parse_partial_keys(&file, text)?.require_all_keys(&file)
     }
 
-    /// Like `parse`, for a file's content in UTF-8, UTF-16 or a code page that extends ASCII.
+    /// Like `parse`, for a file's content in UTF-8, or in UTF-16 with a byte order mark.
+    ///
+    /// Hosts, ports and keys are ASCII, so a title or a note in a Windows code page does no harm.
     pub fn parse_bytes(file: impl Into<PathBuf>, bytes: &[u8]) -> Result<SeedList, SeedListError> {
         let file = file.into();
-        let (_, text) =
-            Encoding::decode(bytes).map_err(|problem| SeedListError::new(&file, (None, problem)))?;
-        SeedList::parse(file, &text)
+        let (text, _) = text::decode_lossy(bytes)
+            .map_err(|error| SeedListError::new(&file, (None, error.to_string())))?;
+        SeedList::parse(file, &text).map_err(|mut error| {
+            if error.problem.contains(char::REPLACEMENT_CHARACTER) {
+                error.problem += &format!("; the file {}", text::TextError::Malformed);
+            }
+            error
+        })
     }
 
     /// Like `parse`, but also accepts a list in which only some seeds have keys.
@@ -107,17 +113,7 @@ impl SeedList {
     }
 
     fn from_parsed(file: &Path, seeds: Result<Vec<LocatedSeed>, Problem>) -> Result<SeedList, SeedListError> {
-        let mut list = without_duplicates(file, seeds.map_err(|problem| SeedListError::new(file, problem))?);
-        // A spreadsheet's row of sums is also a valid seed.
-        if let [others @ .., last] = &list.seeds[..]
-            && ["total", "sum"].contains(&last.host.as_str())
-            && others.iter().map(|seed| u64::from(seed.port)).sum::<u64>() == u64::from(last.port)
-        {
-            list.warnings.push(format!(
-                "{}: seed {last} looks like a row of sums; if it is one, remove it",
-                file.display()
-            ));
-        }
+        let list = without_duplicates(file, seeds.map_err(|problem| SeedListError::new(file, problem))?);
         let problem = match list.seeds.len() {
             0 => "lists no seeds; add one `ip,port` line per seed".to_owned(),
             1..=SEEDS_MAX => return Ok(list),
@@ -144,15 +140,15 @@ impl SeedList {
     }
 }
 
-/// Returns the CSV list `bytes` with the `keys` of some seeds, by `host:port`, set. The encoding, the line endings and
-/// all other content stay. Also returns the seeds of the result, of which only some may have keys.
+/// Returns the CSV list `bytes` in UTF-8, with the `keys` of some seeds, by `host:port`, set. The line endings and all
+/// other content stay. Also returns the seeds of the result, of which only some may have keys.
 pub fn set_keys(
     file: &Path,
     bytes: &[u8],
     keys: &BTreeMap<String, PublicKey>,
 ) -> Result<(Vec<u8>, SeedList), SeedListError> {
     let error = |problem| SeedListError::new(file, problem);
-    let (encoding, text) = Encoding::decode(bytes).map_err(|problem| error((None, problem)))?;
+    let text = text::decode(bytes).map_err(|problem| error((None, problem.to_string())))?;
     let table = if json::is_json(&text) { None } else { Some(Table::parse(&text).map_err(error)?) };
     let Some(table) = table.filter(Table::can_hold_keys) else {
         return Err(error((
@@ -161,7 +157,9 @@ pub fn set_keys(
         )));
     };
     let text = table.with_keys(|seed| keys.get(&seed.to_string()).copied());
-    Ok((encoding.encode(&text), SeedList::parse_partial_keys(file, &text)?))
+    // Without its byte order mark, a spreadsheet would open the file in a code page.
+    let mark = encoding_rs::Encoding::for_bom(bytes).map_or("", |_| "\u{feff}");
+    Ok(([mark, &text].concat().into_bytes(), SeedList::parse_partial_keys(file, &text)?))
 }
 
 /// A seed and its line number, if the format has one.

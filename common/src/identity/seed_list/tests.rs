@@ -89,7 +89,7 @@ fn errors_name_file_line_and_value() {
         "config.csv:1: invalid type: string \"a:1\", expected a list or an object of seeds, each with Host and Port"
     );
     assert_eq!(error(r#"{"Seed_addresses": [{"Port": 1}]}"#), "config.csv:1: missing field `Host`");
-    assert_eq!(error("{\"Seed_addresses\": ["), "config.csv:1: EOF while parsing a list");
+    assert_eq!(error("{\"Seed_addresses\": ["), "config.csv:1: Unterminated array");
 }
 
 #[test]
@@ -116,13 +116,20 @@ fn key(number: u8) -> PublicKey {
     crate::SecretKey::from_bytes([number; 32]).public()
 }
 
+/// Returns `text` in UTF-8 and in both forms of UTF-16, each with a byte order mark.
+fn with_marks(text: &str) -> [Vec<u8>; 3] {
+    let text = format!("\u{feff}{text}");
+    let utf16 = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect();
+    [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
+}
+
 #[test]
 fn saved_lists_give_the_seeds_of_a_clean_list() {
     for (text, expected) in cases().accepted {
         let expected = SeedList::parse_inline("expected", &expected).unwrap().seeds;
-        for encoding in [Encoding::Utf8, Encoding::Utf16Le, Encoding::Utf16Be] {
-            let list = SeedList::parse_bytes("list", &encoding.encode(&text));
-            assert_eq!(list.map(|list| list.seeds).as_ref(), Ok(&expected), "{text:?} in {encoding:?}");
+        for bytes in with_marks(&text).into_iter().chain([text.clone().into_bytes()]) {
+            let list = SeedList::parse_bytes("list", &bytes);
+            assert_eq!(list.map(|list| list.seeds).as_ref(), Ok(&expected), "{text:?} as {bytes:?}");
         }
     }
 }
@@ -136,12 +143,15 @@ fn ambiguous_lists_are_rejected_with_line_and_cause() {
 }
 
 #[test]
-fn code_page_is_read_and_workbook_is_rejected() {
-    let list = SeedList::parse_bytes("list", b"Seeds in Z\xfcrich\r\na,\xa01\r\n").unwrap();
+fn code_page_is_read_only_in_ignored_text() {
+    let list = SeedList::parse_bytes("list", b"Seeds in Z\xfcrich\r\na,1 # S\xfcd\r\n").unwrap();
     assert_eq!(list.seeds, SeedList::parse_inline("expected", "a:1").unwrap().seeds);
     let error = |bytes| SeedList::parse_bytes("list", bytes).unwrap_err().to_string();
-    assert!(error(b"PK\x03\x04\x14\0").ends_with("save the list as CSV"));
-    assert!(error(b"\xff\xfea").ends_with("save it as UTF-8"));
+    assert!(error(b"a,\xa01\r\n").ends_with("save it as UTF-8"));
+    assert!(error(b"PK\x03\x04\x14\0").contains("like a workbook"));
+    assert!(error(b"a\0,\x001\0").contains("UTF-16 without a byte order mark"));
+    let error = set_keys("list".as_ref(), b"a,1 # S\xfcd", &BTreeMap::new()).unwrap_err();
+    assert_eq!(error.to_string(), "list: is not UTF-8 or UTF-16 text; save it as UTF-8");
 }
 
 #[test]
@@ -159,21 +169,23 @@ fn setting_keys_keeps_everything_else() {
     let keys = BTreeMap::from([("a:1".to_owned(), key(1))]);
     for (before, after) in [
         ("# ours\r\nA.,1  # here\r\n\r\n\"b\", 2", "# ours\r\nA.,1,KEY  # here\r\n\r\n\"b\", 2"),
-        ("\u{feff}sep=;\rSeeds in Zürich\r;a;1;;\r;;\r", "\u{feff}sep=;\rSeeds in Zürich\r;a;1;KEY;\r;;\r"),
-        ("\u{feff}port\thost\tnote\n1\ta\n", "\u{feff}port\thost\tnote\tkey\n1\ta\t\tKEY\n"),
+        ("sep=;\rSeeds in Zürich\r;a;1;;\r;;\r", "sep=;\rSeeds in Zürich\r;a;1;KEY;\r;;\r"),
+        ("port\thost\tnote\n1\ta\n", "port\thost\tnote\tkey\n1\ta\t\tKEY\n"),
         ("key,ip,port,note\nOLD,a,1,\"#3\"\n", "key,ip,port,note\nKEY,a,1,\"#3\"\n"),
+        ("note,ip,port\n\"x\r\ny\",a,1\n,b,2", "note,ip,port,key\n\"x\r\ny\",a,1,KEY\n,b,2"),
+        ("ip,port,note\nb,2,\"x\ny\"\na,1", "ip,port,note,key\nb,2,\"x\ny\"\na,1,,KEY"),
         ("a,1\na,1", "a,1,KEY\na,1,KEY"),
     ] {
         let [before, after] = [before, after]
             .map(|text| text.replace("KEY", &key(1).to_string()).replace("OLD", &key(2).to_string()));
-        for encoding in [Encoding::Utf8, Encoding::Utf16Le, Encoding::Utf16Be] {
-            let (bytes, list) = set_keys("list".as_ref(), &encoding.encode(&before), &keys).unwrap();
-            assert_eq!(Encoding::decode(&bytes).unwrap(), (encoding, after.clone()));
-            assert_eq!(list.seeds[0].key, Some(key(1)));
+        let set = |bytes: &[u8]| set_keys("list".as_ref(), bytes, &keys).unwrap();
+        let (bytes, list) = set(before.as_bytes());
+        assert_eq!(String::from_utf8(bytes).unwrap(), after);
+        assert!(list.seeds.iter().any(|seed| seed.key == Some(key(1))));
+        for bytes in with_marks(&before) {
+            assert_eq!(String::from_utf8(set(&bytes).0).unwrap(), format!("\u{feff}{after}"));
         }
     }
-    let (bytes, _) = set_keys("list".as_ref(), b"a,1 # \x80\xfc", &keys).unwrap();
-    assert_eq!(bytes, [format!("a,1,{} # ", key(1)).as_bytes(), b"\x80\xfc"].concat());
 }
 
 #[test]
@@ -192,22 +204,6 @@ fn every_saved_csv_list_takes_keys() {
         }
     }
     assert!(changed > 0);
-}
-
-#[test]
-fn row_of_sums_causes_a_warning() {
-    let list = SeedList::parse("list", "a,1\nb,2\nTotal,3").unwrap();
-    assert_eq!(list.warnings, ["list: seed total:3 looks like a row of sums; if it is one, remove it"]);
-    assert!(SeedList::parse("list", "a,1\ntotal,5011").unwrap().warnings.is_empty());
-}
-
-#[test]
-fn comment_in_json_is_named() {
-    assert_eq!(error("// ours\n[\"a:1\"]"), "config.csv:1: JSON allows no comments; remove this line");
-    assert_eq!(
-        error("[\"a:1\",\n# spare\n\"b:2\"]"),
-        "config.csv:2: JSON allows no comments; remove this line"
-    );
 }
 
 proptest::proptest! {

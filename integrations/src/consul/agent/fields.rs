@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
+use coterie_common::base::text;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -20,7 +21,7 @@ pub(in crate::consul) struct Invalid {
 }
 
 impl Invalid {
-    pub(super) fn field(name: &str, cause: impl Display) -> Self {
+    pub(in crate::consul) fn field(name: &str, cause: impl Display) -> Self {
         Invalid {
             field: Some(name.to_owned()),
             text: format!("field {name}: {cause}"),
@@ -45,7 +46,8 @@ pub(in crate::consul) struct Fields(BTreeMap<String, (String, Value)>);
 
 impl Fields {
     pub(super) fn parse(body: &[u8]) -> Result<Self, Invalid> {
-        let object = serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body));
+        let text = text::decode(body).map_err(|error| format!("the request body {error}"))?;
+        let object = serde_json::from_str(&text);
         Self::new(object.map_err(|error| format!("the request body must be a JSON object: {error}"))?)
     }
 

@@ -1,15 +1,15 @@
 //! Parses a JSON file of definitions. It may have comments and trailing commas.
 
+use coterie_common::base::text::json_syntax;
 use jsonc_parser::ast::Value as Ast;
 use jsonc_parser::common::Ranged;
-use jsonc_parser::{CollectOptions, ParseOptions, parse_to_ast};
+use jsonc_parser::{CollectOptions, parse_to_ast};
 use serde_json::Value;
 
 use super::tree::{Content, Lines, Mistake, Node, check_depth};
 
 pub(super) fn parse(text: &str) -> Result<Node, Mistake> {
-    let options = ParseOptions { allow_missing_commas: false, ..ParseOptions::default() };
-    let parsed = parse_to_ast(text, &CollectOptions::default(), &options).map_err(|error| Mistake {
+    let parsed = parse_to_ast(text, &CollectOptions::default(), &json_syntax()).map_err(|error| Mistake {
         line: error.line_display(),
         cause: format!("invalid JSON: {}", error.kind()),
     })?;
