@@ -70,7 +70,7 @@ async fn library_states_a_tolerance_within_the_limit() {
 
 #[test]
 fn invalid_tolerance_is_a_usage_error() {
-    for (value, cause) in [("61s", "at most 60s"), ("6", "such as 6s")] {
+    for (value, cause) in [("61s", "at most 60s"), ("6", "with a unit")] {
         for words in [
             &["peer", "--pause-tolerance", value][..],
             &["lead", "job", "--pause-tolerance", value, "--", "true"],

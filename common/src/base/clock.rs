@@ -90,17 +90,11 @@ impl Timestamp {
 }
 
 impl fmt::Display for Timestamp {
-    /// Formats the timestamp as RFC 3339 in UTC with microseconds, as the event log does.
+    /// Formats the timestamp as RFC 3339 in UTC with microseconds, as the event log does. That format ends with the year 9999.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let days = self.0 / 86_400_000_000;
-        let rest = self.0 % 86_400_000_000;
-        let (year, month, day) = civil_from_days(days);
-        let seconds = rest / 1_000_000;
-        let micros = rest % 1_000_000;
-        let hour = seconds / 3600;
-        let minute = seconds / 60 % 60;
-        let second = seconds % 60;
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
+        const LAST_MICROS: u64 = 253_402_300_799_999_999;
+        let time = std::time::UNIX_EPOCH + Duration::from_micros(self.0.min(LAST_MICROS));
+        write!(f, "{}", humantime::format_rfc3339_micros(time))
     }
 }
 
@@ -135,22 +129,6 @@ impl WallClock {
         let earlier = u64::try_from(read_at.since(at).as_micros()).unwrap_or(u64::MAX);
         Timestamp(time.after(at.since(read_at)).0.saturating_sub(earlier))
     }
-}
-
-/// Returns the Gregorian year, month and day that lie `days` days after 1970-01-01.
-///
-/// The calculation starts each year in March. The leap day is then the last day of the year, and month lengths follow a
-/// linear formula (153 days per five months). Eras of 400 years reduce the rest to integer division.
-fn civil_from_days(days: u64) -> (u64, u64, u64) {
-    let shifted = days + 719_468;
-    let era = shifted / 146_097;
-    let day_of_era = shifted % 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    (year_of_era + era * 400 + u64::from(month <= 2), month, day)
 }
 
 #[cfg(all(feature = "net", coterie_simulated))]
@@ -305,6 +283,7 @@ mod tests {
         assert_eq!(text(1_795_153_490_047_147), "2026-11-20T05:44:50.047147Z");
         assert_eq!(text(4_107_542_399_999_999), "2100-02-28T23:59:59.999999Z");
         assert_eq!(text(4_107_542_400_000_000), "2100-03-01T00:00:00.000000Z");
+        assert_eq!(text(u64::MAX), "9999-12-31T23:59:59.999999Z");
     }
 
     #[test]

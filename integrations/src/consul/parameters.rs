@@ -8,6 +8,7 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use coterie_common::net::options::parse_any_duration;
 use serde::Serialize;
 
 use super::error::ConsulError;
@@ -165,55 +166,7 @@ fn check_default(kind: &str, value: &str) -> Result<(), ConsulError> {
     }
 }
 
-/// Parses a duration as Go formats it, such as `1m30s` or `0.5s`.
+/// Parses a duration, such as the `1m30s` or `0.5s` that Go formats.
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let invalid =
-        || format!("invalid duration {text:?}; use a number with a unit, such as 500ms, 10s or 1m30s");
-    if text == "0" {
-        return Ok(Duration::ZERO);
-    }
-    let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
-    let (mut rest, mut total) = (text, Duration::ZERO);
-    loop {
-        let (number, tail) = rest.split_at(rest.find(|c| !is_numeric(c)).ok_or_else(invalid)?);
-        let (unit, tail) = tail.split_at(tail.find(is_numeric).unwrap_or(tail.len()));
-        let unit_seconds = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" | "μs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3_600.0,
-            _ => return Err(invalid()),
-        };
-        let part =
-            number.parse().ok().and_then(|count: f64| Duration::try_from_secs_f64(count * unit_seconds).ok());
-        total = part.and_then(|part| total.checked_add(part)).ok_or_else(invalid)?;
-        if tail.is_empty() {
-            return Ok(total);
-        }
-        rest = tail;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_have_the_syntax_of_go() {
-        for (text, millis) in [
-            ("0", 0),
-            ("120000ms", 120_000),
-            ("10m0s", 600_000),
-            ("1.5s", 1_500),
-            (".5h", 1_800_000),
-            ("2000µs", 2),
-        ] {
-            assert_eq!(parse_duration(text), Ok(Duration::from_millis(millis)), "{text}");
-        }
-        for text in ["", "5", "s", "-1s", "1d", "1 s", "1s2", "1..2s", &format!("{}h", "9".repeat(400))] {
-            assert!(parse_duration(text).is_err(), "{text}");
-        }
-    }
+    parse_any_duration(text).map_err(|error| format!("invalid duration {text:?}: {error}"))
 }

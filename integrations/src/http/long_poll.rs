@@ -14,8 +14,7 @@ const WAIT_MAX: Duration = Duration::from_secs(55);
 
 /// Parses the `wait` parameter and caps it.
 pub(crate) fn parse_wait(wait: &str) -> Result<Duration, Problem> {
-    let invalid =
-        |error| Problem::bad_request(format!("invalid wait={wait}: {error}; use a duration such as 30s"));
+    let invalid = |error| Problem::bad_request(format!("invalid wait={wait}: {error}"));
     Ok(parse_any_duration(wait).map_err(invalid)?.min(WAIT_MAX))
 }
 

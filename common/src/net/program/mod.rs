@@ -4,6 +4,8 @@
 pub mod arguments;
 pub mod cpu_watch;
 pub mod diagnostics;
+#[cfg(feature = "cli")]
+mod duration;
 pub mod event_log;
 pub mod key_file;
 pub mod notify;

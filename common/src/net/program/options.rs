@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Args, Parser, ValueEnum};
-use humantime::DurationError;
 
 use super::arguments;
+pub use super::duration::parse_any_duration;
 use super::event_log::{DEFAULT_FILE, EventLogOptions, Events, Format, PLACEHOLDERS};
 use super::variables::variable;
 use crate::Role;
@@ -325,26 +325,9 @@ pub fn value_name(value: &impl ValueEnum) -> String {
     value.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
-/// Parses a duration that may be zero.
-pub fn parse_any_duration(text: &str) -> Result<Duration, DurationError> {
-    // humantime panics if the terms add up to exactly 2^64 seconds, so they are first added here.
-    let (mut rest, mut total) = (text, Duration::ZERO);
-    while let Some(unit) = rest.find(char::is_alphabetic) {
-        let after = rest[unit..].trim_start_matches(char::is_alphabetic);
-        match humantime::parse_duration(&rest[..rest.len() - after.len()]) {
-            Ok(term) => total = total.checked_add(term).ok_or(DurationError::NumberOverflow)?,
-            Err(DurationError::NumberOverflow) => return Err(DurationError::NumberOverflow),
-            Err(_) => break,
-        }
-        rest = after;
-    }
-    humantime::parse_duration(text)
-}
-
 /// Parses a non-zero duration such as `250ms`, `5s` or `2m`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let duration =
-        parse_any_duration(text).map_err(|_| "expected a duration with a unit, such as 250ms, 5s or 2m")?;
+    let duration = parse_any_duration(text)?;
     if duration.is_zero() { Err("must be greater than zero".to_owned()) } else { Ok(duration) }
 }
 
@@ -371,7 +354,7 @@ pub fn parse_pause_tolerance(text: &str) -> Result<Duration, String> {
     match parse_any_duration(text) {
         Ok(time) if time <= crate::base::limits::PAUSE_TOLERANCE_MAX => Ok(time),
         Ok(_) => Err(format!("must be at most {:?}", crate::base::limits::PAUSE_TOLERANCE_MAX)),
-        Err(_) => Err("expected a duration with a unit, such as 6s".to_owned()),
+        Err(cause) => Err(cause.to_owned()),
     }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! `json` and `hcl` turn a file into a `tree`. The converters of the agent's routes then read each service and check.
 
-mod durations;
 mod hcl;
 mod hcl_tokens;
 mod json;
@@ -119,7 +118,7 @@ impl Reader {
         checks.sort_by_key(|(length, _)| *length);
         let (mut objects, mut lines, mut is_numbered, mut singles) = (Vec::new(), Vec::new(), Vec::new(), 0);
         for (key_length, check) in checks {
-            let object = self.check_object(path, check)?;
+            let object = check_object(check)?;
             let fields = Fields::new(object.clone()).map_err(|it| check.locate(it))?;
             if !fields.is_unset() {
                 // This finds the line of an error. `service_of` converts the check again, and gives it its ID.
@@ -160,20 +159,11 @@ impl Reader {
     }
 
     fn read_single_check(&mut self, path: &Path, node: &Node) -> Result<(), Mistake> {
-        let converted =
-            Fields::new(self.check_object(path, node)?).and_then(|it| single_check_of(it, self.source));
+        let converted = Fields::new(check_object(node)?).and_then(|it| single_check_of(it, self.source));
         let (instance, check) = converted.map_err(|it| node.locate(it))?;
         self.add_check(path, node.line, &check)?;
         self.single_checks.push((origin(path, node.line), instance, check));
         Ok(())
-    }
-
-    /// Returns the fields of the check in `node`, as a request would have them.
-    fn check_object(&mut self, path: &Path, node: &Node) -> Result<Map<String, Value>, Mistake> {
-        let mut object = to_object(node.entries()?)?;
-        let notices = durations::add_units(&mut object).into_iter();
-        self.parsed.notices.extend(notices.map(|notice| format!("{}: {notice}", origin(path, node.line))));
-        Ok(object)
     }
 
     /// Validates a check, alone and among the others.
@@ -207,5 +197,20 @@ impl Reader {
             parsed.declarations.entry(instance).or_insert_with(node).definition.checks.push(check);
         }
         Ok(parsed)
+    }
+}
+
+/// Returns the fields of the check in `node`, as a request would have them.
+///
+/// In a request, a duration without a unit means nanoseconds. The author of a file rarely means that, so Consul refuses it.
+fn check_object(node: &Node) -> Result<Map<String, Value>, Mistake> {
+    const DURATIONS: [&str; 4] = ["interval", "timeout", "ttl", "deregistercriticalserviceafter"];
+    let object = to_object(node.entries()?)?;
+    let is_bare = |value: &Value| value.as_f64().is_some_and(|number| number != 0.0);
+    match object.iter().find(|(key, value)| DURATIONS.contains(&normalize(key).as_str()) && is_bare(value)) {
+        Some((key, value)) => {
+            Err(node.locate(Invalid::field(key, format!("{value} has no unit; write one, as in \"30s\""))))
+        }
+        None => Ok(object),
     }
 }

@@ -222,26 +222,19 @@ fn only_two_ttl_checks_with_swapped_ids_cause_a_notice() {
 }
 
 #[test]
-fn small_bare_number_means_seconds_with_a_notice() {
-    for (fields, with_units, notices) in [
-        (
-            r#"tcp = ":1", interval = 30, timeout = 1.5"#,
-            r#"tcp = ":1", interval = "30s", timeout = "1.5s""#,
-            2,
-        ),
-        ("ttl = 31536000", r#"ttl = "8760h""#, 1),
-        (r#"tcp = ":1", interval = 30000000000, ttl = 0"#, r#"tcp = ":1", interval = "30s""#, 0),
-        (r#"tcp = ":1", interval = 31536001"#, r#"tcp = ":1", interval = "1s""#, 0),
-        (r#"ttl = "5s", interval = 0.5, timeout = 0.01"#, r#"ttl = "5s""#, 2),
-    ] {
-        for form in [r#"service { name = "web", check { FIELDS } }"#, r#"check { name = "disk", FIELDS }"#] {
-            let [bare, expected] = [fields, with_units].map(|fields| form.replace("FIELDS", fields));
-            assert_eq!(definitions("a.hcl", &bare), definitions("a.hcl", &expected), "{bare}");
-            let found = parse(&[("a.hcl", &bare)]).unwrap().notices;
-            assert!(
-                found.len() == notices && found.iter().all(|it| it.starts_with("a.hcl:1: ")),
-                "{found:?}"
-            );
+fn duration_without_a_unit_is_rejected() {
+    for form in [r#"service { name = "web", check { FIELDS } }"#, r#"check { name = "disk", FIELDS }"#] {
+        let with = |fields| parse(&[("a.hcl", &form.replace("FIELDS", fields))]);
+        for fields in [
+            "\nttl = 30",
+            "\nTTL = 30000000000",
+            "tcp = \":1\"\ninterval = 0.5",
+            "tcp = \":1\", interval = \"1s\"\ntimeout = 1",
+            "ttl = \"1s\"\nderegister_critical_service_after = 90",
+        ] {
+            let error = with(fields).err().unwrap();
+            assert!(error.starts_with("a.hcl:2: ") && error.contains("has no unit; write one"), "{error}");
         }
+        assert!(with(r#"tcp = ":1", interval = "30s", ttl = 0"#).is_ok());
     }
 }
