@@ -61,18 +61,28 @@ struct MemberWithDegree<'a> {
 }
 
 /// The CSV columns that `--versions` appends.
-const BUILD_COLUMNS: &str = ",build,release,min_version,max_version";
+const BUILD_COLUMNS: [&str; 4] = ["build", "release", "min_version", "max_version"];
 
 /// The characters with which a formula starts in a spreadsheet.
 pub(crate) const FORMULA_STARTS: [char; 4] = ['=', '+', '-', '@'];
 
-/// Formats the values of [`BUILD_COLUMNS`]. A release name never needs quotes.
-fn build_cells(build: &NodeBuild) -> String {
-    let range =
-        build.versions().map_or_else(|| ",".to_owned(), |range| format!("{},{}", range.min, range.max));
+/// Formats `rows` as CSV, without a final line break.
+pub(crate) fn csv_text(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Result<String, Failure> {
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    writer.write_record(head).map_err(Failure::running)?;
+    for row in rows {
+        writer.write_record(row).map_err(Failure::running)?;
+    }
+    let bytes = writer.into_inner().map_err(Failure::running)?;
+    Ok(String::from_utf8_lossy(&bytes).trim_suffix('\n').to_owned())
+}
+
+/// Returns the values of [`BUILD_COLUMNS`].
+fn build_cells(build: &NodeBuild) -> [String; 4] {
+    let [min, max] = build.versions().map_or_default(|range| [range.min, range.max].map(|it| it.to_string()));
     let release = build.release().unwrap_or_default();
     let text_mark = if release.starts_with(FORMULA_STARTS) { "'" } else { "" };
-    format!(",{},{text_mark}{release},{range}", build.kind())
+    [build.kind().to_string(), format!("{text_mark}{release}"), min, max]
 }
 
 /// Formats tags as in the table, as one CSV cell that no spreadsheet takes for a formula.
@@ -90,7 +100,7 @@ pub(crate) fn tags_cell(tags: &Tags) -> String {
         }
     };
     let pairs = tags.iter().map(|(key, value)| format!("{}={}", word(key, true), word(value, false)));
-    format!("\"{}\"", pairs.collect::<Vec<_>>().join(" ").replace('"', "\"\""))
+    pairs.collect::<Vec<_>>().join(" ")
 }
 
 /// Prints the members in one seed's view.
@@ -155,13 +165,17 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
         MembersFormat::Csv => {
             let rows = members.iter().map(|(member, degree)| {
                 let MemberId { address, incarnation } = member.id;
-                let tags = tags_cell(&member.tags);
-                let build = build_of(member).map_or_default(build_cells);
-                format!("{address},{incarnation},{degree},{tags}{build}")
+                let cells = [
+                    address.to_string(),
+                    incarnation.to_string(),
+                    degree.to_string(),
+                    tags_cell(&member.tags),
+                ];
+                let build = versions.then(|| build_of(member).map_or_default(build_cells));
+                cells.into_iter().chain(build.into_iter().flatten()).collect()
             });
-            let head =
-                format!("address,incarnation,degree,tags{}", if versions { BUILD_COLUMNS } else { "" });
-            [head].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
+            let build_columns = if versions { &BUILD_COLUMNS[..] } else { &[] };
+            csv_text(&[&["address", "incarnation", "degree", "tags"], build_columns].concat(), rows)?
         }
     };
     print(&output).map(drop)
@@ -176,11 +190,11 @@ mod tests {
     #[test]
     fn csv_cells_are_never_formulas() {
         let cell = |key: &str, value: &str| tags_cell(&[(key.to_owned(), value.to_owned())].into());
-        assert_eq!(cell("zone", "-1;a,b"), r#""zone=-1;a,b""#);
-        assert_eq!(cell("@SUM(1)", "x"), r#""""@SUM(1)""=x""#);
-        assert_eq!(cell("a", "x;=1+1"), r#""a=""x\u003b=1+1""""#);
-        assert_eq!(cell("a;", "1+1"), r#""""a\u003b""=1+1""#);
+        assert_eq!(cell("zone", "-1;a,b"), "zone=-1;a,b");
+        assert_eq!(cell("@SUM(1)", "x"), r#""@SUM(1)"=x"#);
+        assert_eq!(cell("a", "x;=1+1"), r#"a="x\u003b=1+1""#);
+        assert_eq!(cell("a;", "1+1"), r#""a\u003b"=1+1"#);
         let build = Build { release: "-1+1".to_owned(), ..Build::own(Version::FIRST) };
-        assert_eq!(build_cells(&NodeBuild::Stated(build)), ",stated,'-1+1,1,1");
+        assert_eq!(build_cells(&NodeBuild::Stated(build)), ["stated", "'-1+1", "1", "1"]);
     }
 }

@@ -6,7 +6,7 @@ use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{Endpoint, Feature, Health, MemberId, View, check_catalog_name, format_tags};
 use coterie_integrations::ServicesJson;
 
-use crate::members::{FORMULA_STARTS, tags_cell};
+use crate::members::{FORMULA_STARTS, csv_text, tags_cell};
 use crate::seed_client::{AnySeed, print, staleness_warning};
 use crate::snapshot::{Snapshot, fetch};
 
@@ -71,7 +71,7 @@ pub async fn services(args: ServicesArgs) -> Result<(), Failure> {
             }
             serde_json::to_string(&json).map_err(Failure::running)?
         }
-        ServicesFormat::Csv => csv(&endpoints, details),
+        ServicesFormat::Csv => csv(&endpoints, details)?,
     };
     print(&output).map(drop)
 }
@@ -115,28 +115,40 @@ fn table_details(endpoint: &Endpoint) -> String {
 }
 
 /// Formats the instances as CSV. An instance without a port has an empty address.
-fn csv(endpoints: &[&Endpoint], has_details: bool) -> String {
-    let detail_columns = if has_details { ",id,host,port,weight,health,instance_tags,metadata" } else { "" };
-    let head = format!("service,address,member,incarnation,healthy,draining{detail_columns}");
+fn csv(endpoints: &[&Endpoint], has_details: bool) -> Result<String, Failure> {
+    let mut head = vec!["service", "address", "member", "incarnation", "healthy", "draining"];
+    if has_details {
+        head.extend(["id", "host", "port", "weight", "health", "instance_tags", "metadata"]);
+    }
     let rows = endpoints.iter().map(|endpoint| {
         let MemberId { address: member, incarnation } = endpoint.member;
-        let address =
-            if endpoint.instance.port == 0 { String::new() } else { word_cell(&endpoint.authority()) };
-        let details = if has_details { detail_cells(endpoint) } else { String::new() };
-        let (service, is_healthy, is_draining) =
-            (&endpoint.instance.service, is_healthy(endpoint), endpoint.is_draining());
-        format!("{service},{address},{member},{incarnation},{is_healthy},{is_draining}{details}")
+        let mut row = vec![
+            endpoint.instance.service.clone(),
+            if endpoint.instance.port == 0 { String::new() } else { word(&endpoint.authority()) },
+            member.to_string(),
+            incarnation.to_string(),
+            is_healthy(endpoint).to_string(),
+            endpoint.is_draining().to_string(),
+        ];
+        if has_details {
+            row.extend(detail_cells(endpoint));
+        }
+        row
     });
-    [head].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
+    csv_text(&head, rows)
 }
 
-fn detail_cells(endpoint: &Endpoint) -> String {
+fn detail_cells(endpoint: &Endpoint) -> [String; 7] {
     let instance = &endpoint.instance;
-    let port = if instance.port == 0 { String::new() } else { instance.port.to_string() };
-    let tags = cell(&instance.tags.iter().map(|tag| word(tag)).collect::<Vec<_>>().join(" "));
-    let (id, host, metadata) =
-        (word_cell(&instance.id), word_cell(&endpoint.host()), tags_cell(&instance.metadata));
-    format!(",{id},{host},{port},{},{},{tags},{metadata}", instance.weight, instance.health)
+    [
+        word(&instance.id),
+        word(&endpoint.host()),
+        if instance.port == 0 { String::new() } else { instance.port.to_string() },
+        instance.weight.to_string(),
+        instance.health.to_string(),
+        instance.tags.iter().map(|tag| word(tag)).collect::<Vec<_>>().join(" "),
+        tags_cell(&instance.metadata),
+    ]
 }
 
 /// Formats `text` as one word. It becomes a JSON string if it has spaces or a spreadsheet could take it for a formula.
@@ -147,14 +159,6 @@ fn word(text: &str) -> String {
     } else {
         Value::from(text).to_string()
     }
-}
-
-fn word_cell(text: &str) -> String {
-    cell(&word(text))
-}
-
-fn cell(text: &str) -> String {
-    if text.contains([',', '"']) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text.to_owned() }
 }
 
 #[cfg(test)]
@@ -175,8 +179,8 @@ mod tests {
         let endpoint = &catalog.endpoints("web")[0];
         assert_eq!(table_details(endpoint), r#" (id==1,2 degraded tag=a;=b tag="c d" meta.k="v\u001b[2J")"#);
         assert_eq!(
-            detail_cells(endpoint),
-            r#","""=1,2""",10.0.0.1,,1,degraded,"""a\u003b=b"" ""c d""","k=""v\u001b[2J""""#
+            csv(&[endpoint], true).unwrap().lines().nth(1).unwrap(),
+            r#"web,,10.0.0.1:1,4,true,false,"""=1,2""",10.0.0.1,,1,degraded,"""a\u003b=b"" ""c d""","k=""v\u001b[2J""""#
         );
     }
 }

@@ -83,7 +83,7 @@ pub(super) fn members_json(fixture: &mut Fixture, name: &str) {
 }
 
 pub(super) fn members_csv(fixture: &mut Fixture, name: &str) {
-    let row = |it: &Expected| format!("{},{},*,\"{}\"", it.address, it.incarnation, it.tags_text().trim());
+    let row = |it: &Expected| format!("{},{},*,{}", it.address, it.incarnation, it.tags_text().trim());
     wait_for_lines(
         fixture,
         name,

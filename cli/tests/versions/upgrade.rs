@@ -281,9 +281,9 @@ fn upgrade_lists_older_members_and_every_output_tells_members_apart() {
         }
         let rows = [
             "address,incarnation,degree,tags,build,release,min_version,max_version\n",
-            &format!(",\"zone=a\",stated,{RELEASE},1,8\n"),
-            ",\"\",unstated,,1,1\n",
-            ",\"\",json,,,\n",
+            &format!(",zone=a,stated,{RELEASE},1,8\n"),
+            ",,unstated,,1,1\n",
+            ",,json,,,\n",
         ];
         expect(directory, &["members", "--versions", "--format", "csv"], 0, &rows);
 
