@@ -283,7 +283,6 @@ fn parse_probe(check: &CheckDefinition) -> Result<Option<Probe>, String> {
                 headers: check.headers.clone().into_iter().collect(),
                 body: check.body.clone(),
                 follows_redirects: check.follow_redirects,
-                needs_whole_head: check.is_consul_request || check.is_declared,
             };
             Some(NetworkCheck::http(url, request, tls)?)
         }

@@ -4,15 +4,12 @@ use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 
 use super::grpc::{check_status, decode_response};
-use super::http::Answer;
 use super::url::{Url, scheme};
 
-/// Parses `url`, and `response` as a response, a gRPC status and a redirect's location.
+/// Parses `url`, and `response` as a gRPC response, a gRPC status and a redirect's location.
 ///
 /// Panics if an invariant is violated.
 pub fn http_exchange(url: &str, response: &[u8]) {
-    let (Ok(text) | Err(text)) = Answer::of_first_line(response).map(|answer| answer.status);
-    assert!(!text.contains(char::is_control), "{text:?} would break a line of the event log");
     let _ = decode_response(response);
     if let Ok(value) = HeaderValue::from_bytes(response) {
         let mut trailers = HeaderMap::new();

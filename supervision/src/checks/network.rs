@@ -29,8 +29,6 @@ pub struct HttpRequest {
     pub body: String,
     /// Whether the check follows redirects. It follows one only to its own host or to that of its `Host` header.
     pub follows_redirects: bool,
-    /// Whether a response fails if it ends or stalls within its head. Otherwise its status line is enough.
-    pub needs_whole_head: bool,
 }
 
 /// A validated TCP, HTTP or gRPC check.
@@ -203,9 +201,9 @@ async fn fetch(
         let built = request.build(&url).map_err(failed(FailureKind::InvalidAnswer))?;
         let answer = if url.is_https {
             let stream = https::connect(host, stream, tls, None).await;
-            exchange(stream.map_err(failed(FailureKind::Tls))?, built, request.needs_whole_head).await
+            exchange(stream.map_err(failed(FailureKind::Tls))?, built).await
         } else {
-            exchange(stream, built, request.needs_whole_head).await
+            exchange(stream, built).await
         };
         let Answer { code, status, location } = answer.map_err(failed(FailureKind::InvalidAnswer))?;
         let failure = |cause: &str| FailureKind::Status(code).with(format!("answered {status}{cause}"));
@@ -263,13 +261,7 @@ mod tests {
 
     fn post(headers: &[(&str, &str)]) -> HttpRequest {
         let headers = headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        HttpRequest {
-            method: "POST".to_owned(),
-            headers,
-            body: "hi".to_owned(),
-            follows_redirects: true,
-            needs_whole_head: true,
-        }
+        HttpRequest { method: "POST".to_owned(), headers, body: "hi".to_owned(), follows_redirects: true }
     }
 
     async fn run(at: SocketAddr, request: HttpRequest) -> Result<String, CheckFailure> {
@@ -328,36 +320,11 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn incomplete_head_passes_only_a_lenient_check() {
-        for (needs_whole_head, closes) in [(true, true), (true, false), (false, true), (false, false)] {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let url = format!("http://{}", listener.local_addr().unwrap());
-            let check = NetworkCheck::http(
-                &url,
-                HttpRequest { needs_whole_head, ..post(&[]) },
-                TlsOptions::default(),
-            )
-            .unwrap();
-            let _server = tokio::spawn(async move {
-                let (mut stream, _) = listener.accept().await.unwrap();
-                stream.write_all(b"HTTP/1.1 200 OK\r\n").await.unwrap();
-                if closes {
-                    stream.shutdown().await.unwrap();
-                }
-                stream
-            });
-            let time = if needs_whole_head && !closes { Duration::from_millis(500) } else { DEADLINE };
-            assert_eq!(check.run(time).await.is_err(), needs_whole_head, "closes: {closes}");
-        }
-    }
-
     #[tokio::test(start_paused = true)]
     async fn large_page_is_read_to_its_end() {
         let (client, mut server) = tokio::io::duplex(4096);
         let page = [&b"HTTP/1.1 200 OK\r\n\r\n"[..], &vec![b'a'; 4_000_000]].concat();
-        let (answer, written) =
-            tokio::join!(exchange(client, Request::default(), true), server.write_all(&page));
+        let (answer, written) = tokio::join!(exchange(client, Request::default()), server.write_all(&page));
         assert_eq!((answer.unwrap().code, written.is_ok()), (200, true));
         assert!(server.write_all(&page).await.is_err(), "the check reads beyond its limit");
     }

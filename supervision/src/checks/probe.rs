@@ -28,7 +28,6 @@ impl HealthCheck {
                     headers: vec![("Host".to_owned(), authority.to_string())],
                     body: String::new(),
                     follows_redirects: false,
-                    needs_whole_head: false,
                 };
                 let url = Url::new(matches!(self, HealthCheck::Https(..)), authority, path)
                     .map_err(|reason| FailureKind::NoConnection.with(reason))?;
@@ -46,7 +45,6 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::checks::excerpt::EXCERPT_CHARACTERS_MAX;
 
     #[tokio::test]
     async fn endless_response_is_cut_off() {
@@ -57,8 +55,7 @@ mod tests {
             while stream.write_all(&[b'x'; 4096]).await.is_ok() {}
         });
         let reason = "http".parse::<HealthCheck>().unwrap().run(address, DEADLINE).await.unwrap_err().reason;
-        let start = "x".repeat(EXCERPT_CHARACTERS_MAX);
-        assert_eq!(reason, format!("{address}: answered \"{start}\", which is not HTTP/1"));
+        assert!(reason.starts_with(&format!("{address}: sent an answer that is not HTTP/1")), "{reason}");
     }
 
     #[tokio::test]
