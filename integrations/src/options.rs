@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 use coterie_common::net::ports::bind_advice;
-use coterie_common::net::variables::{keeps_white_space, list_items};
+use coterie_common::net::variables::list_items;
 use coterie_common::net::{Authenticator, Failure, tcp};
 
 use crate::consul::ConsulArgs;
@@ -271,13 +271,7 @@ fn load_token(option: &'static str, file: Option<&Path>) -> Result<Option<Reload
 fn split_templates(list: &str) -> Vec<&str> {
     let items = list_items(list, ',');
     let is_one_pair = list.matches(':').count() == 1 && items.len() > 1;
-    if !list.contains(',') || is_one_pair {
-        vec![list]
-    } else if keeps_white_space("COTERIE_TEMPLATE".as_ref(), list.as_ref()) {
-        list.split(',').filter(|item| !item.trim().is_empty()).collect()
-    } else {
-        items
-    }
+    if !list.contains(',') || is_one_pair { vec![list] } else { items }
 }
 
 #[cfg(test)]

@@ -57,30 +57,3 @@ fn no_variable_collides_with_kubernetes_service_variables() {
         assert!(!collides, "{name}");
     }
 }
-
-#[cfg(unix)]
-#[test]
-fn existing_path_keeps_its_white_space() {
-    use coterie_common::net::arguments::parse_from;
-
-    let directory = tempfile::tempdir().unwrap();
-    let root = directory.path().to_str().unwrap();
-    for (name, value, existing) in [
-        ("COTERIE_DATA_DIR", "data\r", "data\r"),
-        ("COTERIE_DATA_DIR", "seed_{ip}_{port}\r", "seed_127.0.0.1_5011\r"),
-        ("COTERIE_DATA_DIR", "{port}/raft ", "5011/raft "),
-        ("COTERIE_LOG_FILE", "events\r", "events\r"),
-    ] {
-        let value = format!("{root}/{value}");
-        let is_parsed_as = |expected: &str| {
-            let cli: Cli =
-                parse_from(["coterie", "seed", "5011"], &|set| (set == name).then(|| (&value).into()))
-                    .unwrap();
-            format!("{cli:?}").contains(&format!("{expected:?}"))
-        };
-        std::fs::create_dir_all(directory.path().join(existing.trim())).unwrap();
-        assert!(is_parsed_as(value.trim()), "{value:?}");
-        std::fs::create_dir_all(directory.path().join(existing)).unwrap();
-        assert!(is_parsed_as(&value), "{value:?}");
-    }
-}

@@ -9,7 +9,7 @@ use std::ffi::{OsStr, OsString};
 use clap::error::ErrorKind;
 use clap::{Arg, Command, Parser};
 
-use super::variables::{keeps_white_space, list_items, trimmed};
+use super::variables::{list_items, trimmed};
 
 /// Pairs of a variable and a flag or variable that overrides it. Its own flag and conflicting flags do so too.
 const OVERRIDES: [(&str, &str); 2] = [("COTERIE_SEEDS", "COTERIE_CONFIG"), ("COTERIE_SEED", "--seeds")];
@@ -46,7 +46,7 @@ fn merge(
     }
     tidy_lists(command, &mut words);
     let given: Vec<&Arg> = words.iter().filter_map(|word| option_of(command, word)).collect();
-    let value_of = |name: &OsStr| environment(name).and_then(|value| trimmed(name, value));
+    let value_of = |name: &OsStr| environment(name).and_then(trimmed);
     for option in command.get_arguments() {
         let Some(name) = option.get_env() else { continue };
         if let Some(value) = value_of(name)
@@ -122,7 +122,7 @@ fn flag_for(option: &Arg, name: &OsStr, value: OsString) -> Result<Option<OsStri
             }
         };
     }
-    let list = option.get_value_delimiter().zip(value.to_str()).filter(|_| !keeps_white_space(name, &value));
+    let list = option.get_value_delimiter().zip(value.to_str());
     let value = list.map(|(separator, list)| tidy_list(list, separator).into()).unwrap_or(value);
     flag.push("=");
     flag.push(&value);
