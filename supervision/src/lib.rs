@@ -1,7 +1,7 @@
 //! Runs processes on behalf of a node, so that none outlives it, and checks the health of services.
 //!
-//! - [`child`] runs the command of `coterie lead` or of `peer -- COMMAND`.
-//! - [`shell_command`] starts the short commands of hooks and health checks.
+//! - [`child`] runs the command of `coterie lead` or of `peer -- COMMAND`, and those of health checks.
+//! - [`shell_command`] starts the short commands of hooks, which may leave a daemon.
 //! - [`HealthCheck`] probes a service, and [`HealthTracker`] turns the results into its health.
 //! - [`NetworkCheck`] is a TCP or HTTP check with further options, for registered instances.
 

@@ -1,4 +1,4 @@
-//! Starts the shell command of a hook or a health check so that it cannot outlive this node.
+//! Starts the shell command of a hook so that it cannot outlive this node.
 //!
 //! The shell leads a process group of its own. A *guard* joins that group, and kills it when its pipe from this node
 //! closes, which also happens after SIGKILL. The guard can start only after the shell, so the shell waits for a line on
@@ -14,23 +14,11 @@ use tokio::process::{Child, Command};
 /// The script that waits for the line, and then runs its argument with the same process ID.
 const WAIT_THEN_RUN: &str = r#"read -r coterie_start && exec sh -c "$1""#;
 
-/// What a command reads on its stdin.
-#[derive(Clone, Copy, Debug)]
-pub enum Input {
-    /// No input.
-    Nothing,
-    /// What the caller writes to [`Child::stdin`].
-    Pipe,
-}
-
-/// Returns the process to pass to [`start`]. The caller chooses its stdout and stderr.
-pub fn prepare(command: &str, input: Input) -> Command {
-    let script = match input {
-        Input::Nothing => &format!("{WAIT_THEN_RUN} </dev/null"),
-        Input::Pipe => WAIT_THEN_RUN,
-    };
+/// Returns the process to pass to [`start`]. The command reads what the caller writes to [`Child::stdin`]. The caller
+/// chooses its stdout and stderr.
+pub fn prepare(command: &str) -> Command {
     let mut shell = Command::new("sh");
-    shell.args(["-c", script, "sh", command]).stdin(Stdio::piped()).kill_on_drop(true);
+    shell.args(["-c", WAIT_THEN_RUN, "sh", command]).stdin(Stdio::piped()).kill_on_drop(true);
     notify::hide_from(shell.as_std_mut());
     #[cfg(unix)]
     shell.process_group(0);
@@ -74,30 +62,25 @@ pub fn kill_group(group: Option<u32>) {
 mod tests {
     use super::*;
 
-    fn captured(command: &str, input: Input) -> Command {
-        let mut shell = prepare(command, input);
+    fn captured(command: &str) -> Command {
+        let mut shell = prepare(command);
         shell.stdout(Stdio::piped());
         shell
     }
 
     #[tokio::test]
     async fn command_never_runs_if_the_node_dies_before_the_guard_starts() {
-        for input in [Input::Nothing, Input::Pipe] {
-            let mut child = captured("echo ran", input).spawn().unwrap();
-            // The node's death closes the pipe in the same way.
-            drop(child.stdin.take());
-            assert_eq!(child.wait_with_output().await.unwrap().stdout, b"");
-        }
+        let mut child = captured("echo ran").spawn().unwrap();
+        // The node's death closes the pipe in the same way.
+        drop(child.stdin.take());
+        assert_eq!(child.wait_with_output().await.unwrap().stdout, b"");
     }
 
     #[tokio::test]
     async fn command_leads_its_group_and_reads_only_its_own_input() {
-        let command = r#"kill -s 0 -- -$$ && echo "$0" $# && cat"#;
-        for (input, expected) in [(Input::Nothing, "sh 0\n"), (Input::Pipe, "sh 0\nevent\n")] {
-            let (mut child, _guard) = start(captured(command, input)).await.unwrap();
-            // Without an input, the pipe may already be closed.
-            let _ = child.stdin.take().unwrap().write_all(b"event\n").await;
-            assert_eq!(child.wait_with_output().await.unwrap().stdout, expected.as_bytes());
-        }
+        let (mut child, _guard) =
+            start(captured(r#"kill -s 0 -- -$$ && echo "$0" $# && cat"#)).await.unwrap();
+        child.stdin.take().unwrap().write_all(b"event\n").await.unwrap();
+        assert_eq!(child.wait_with_output().await.unwrap().stdout, b"sh 0\nevent\n");
     }
 }

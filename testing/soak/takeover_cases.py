@@ -4,7 +4,6 @@ A case starts the processes of one round, and returns a trial. The trial injects
 until the work continues. The round's `ExitStack` stops the processes.
 """
 
-import ctypes
 import itertools
 import os
 import random
@@ -27,7 +26,6 @@ LEASE_SECONDS = 10
 SHARDS = 12
 WORKERS = 3
 
-PR_SET_CHILD_SUBREAPER = 36
 
 WORKER = (sys.executable, Path(__file__).absolute().with_name("takeover_worker.py"))
 PYTHON_PATH = str(ROOT / "clients/python")
@@ -160,19 +158,11 @@ def stopped(cluster: Cluster, stack: ExitStack) -> Trial:
 
 
 def lead(cluster: Cluster, stack: ExitStack) -> Trial:
-    # This process reaps the orphaned command at once, as systemd does.
-    if ctypes.CDLL(None, use_errno=True).prctl(PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1)):
-        raise OSError(ctypes.get_errno(), "cannot become a subreaper")
     store = new_store(stack)
     script = f'echo "$COTERIE_LEAD_TOKEN $$" >/dev/tcp/{HOST}/{store.port}; exec sleep 600'
     command = (cluster.programs.program, "lead", fresh("election"), "--", "bash", "--norc", "-c", script)
     wrapper, held = _elect(cluster, stack, store, *command)
-
-    def crash() -> None:
-        wrapper.kill()
-        os.waitpid(int(held[0].writer), 0)
-
-    return lambda: store.time_takeover(held, crash)
+    return lambda: store.time_takeover(held, wrapper.kill)
 
 
 def python(cluster: Cluster, stack: ExitStack) -> Trial:

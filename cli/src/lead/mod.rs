@@ -41,7 +41,7 @@ pub struct LeadArgs {
     #[arg(value_name = "COMMAND", last = true, required = true)]
     command: Vec<OsString>,
 
-    /// Time that the command and its process group have to exit after the stop signal, before they are killed
+    /// Time that the command and its descendants have to exit after the stop signal, before they are killed
     #[arg(long, value_name = "TIME", default_value = "10s", env = "COTERIE_GRACE", value_parser = parse_duration)]
     #[arg(visible_alias = "stop-timeout", help_heading = "Membership")]
     grace: Duration,

@@ -6,28 +6,28 @@ use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::platform::Process;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_peer::tokio_shell::Handle;
-use coterie_supervision::child::{StatementSender, Supervisor};
+use coterie_supervision::child::{KillMode, Launcher, StatementSender, Tree};
 use tokio::task::JoinSet;
 
 /// A supervisor that has the member's current exit statement.
 pub(super) struct Witness {
-    pub(super) supervisor: Supervisor,
+    pub(super) tree: Tree,
     /// The task that sends the statements. Dropping the set aborts it.
     _sending: JoinSet<()>,
 }
 
 impl Witness {
-    pub(super) async fn start(peer: &Handle, auth: &Authenticator) -> Result<Self, Failure> {
+    pub(super) async fn start(
+        peer: &Handle,
+        auth: &Authenticator,
+        launcher: &Launcher,
+        kill_mode: KillMode,
+    ) -> Result<Self, Failure> {
         let failed = |error| Failure::running(format!("cannot start the supervisor: {error}"));
-        let supervisor = Supervisor::start("lead-supervisor").await.map_err(failed)?;
+        let tree = Tree::prepare("lead-supervisor", launcher, kill_mode, None).await.map_err(failed)?;
         let mut sending = JoinSet::new();
-        sending.spawn(send_statements(peer.clone(), auth.clone(), supervisor.statements().map_err(failed)?));
-        Ok(Witness { supervisor, _sending: sending })
-    }
-
-    /// Ends the supervisor after the command's group has ended.
-    pub(super) fn release(self) {
-        self.supervisor.release();
+        sending.spawn(send_statements(peer.clone(), auth.clone(), tree.statements().map_err(failed)?));
+        Ok(Witness { tree, _sending: sending })
     }
 }
 

@@ -1,10 +1,11 @@
 //! The member that campaigns, and that runs the command once for each leadership.
 
 use std::io::IsTerminal;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use coterie_common::base::clock::time_including_suspend;
+use coterie_common::health::warnings::PROCESS_UNKILLABLE;
 use coterie_common::history::Claims;
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::options::{HostPort, parse_host_port};
@@ -16,7 +17,8 @@ use coterie_peer::core::{CampaignState, LossReason};
 use coterie_peer::tokio_shell::{CampaignHandle, Handle, start_integrations};
 use coterie_supervision::CheckFailure;
 use coterie_supervision::child::{
-    Group, Launcher, Progress, Request, Signal, Signals, Terminal, exit_with, is_init, run_as_init, suspend,
+    Launcher, Outcome, Request, Signal, Signals, Terminal, Tree, exit_with, is_init, run_as_init, suspend,
+    watch_unkillable,
 };
 use coterie_supervision::spawn_checks_thread;
 use tokio::task::JoinSet;
@@ -84,6 +86,10 @@ async fn run(args: LeadArgs, launcher: Launcher) -> Result<u8, Failure> {
     let (peer, running) = prepared.start()?;
     peer.accept_drains_from(args.accept_changes_from).await;
     start_integrations(monitor, &peer, auth.clone())?;
+    let warned = peer.clone();
+    tokio::spawn(
+        async move { watch_unkillable(|detail| warned.set_warning(&PROCESS_UNKILLABLE, detail)).await },
+    );
     let mut wrapper = Wrapper {
         args,
         launcher,
@@ -120,9 +126,9 @@ enum Ending {
 struct Term<'a> {
     campaign: &'a CampaignHandle,
     member: MemberId,
+    token: u64,
     needs_lease: bool,
-    group: Group,
-    witness: Witness,
+    tree: &'a mut Tree,
     /// Whether a signal has asked the wrapper to exit.
     is_stopping: bool,
     /// Why the wrapper has stopped the command by itself.
@@ -170,10 +176,8 @@ impl Wrapper {
     async fn campaign_until_done(&mut self) -> Result<u8, Failure> {
         loop {
             // The supervisor starts first, so that it does not delay a takeover.
-            let Some(witness) = self.signals.unless_stopped(Witness::start(&self.peer, &self.auth)).await
-            else {
-                return Ok(0);
-            };
+            let starting = Witness::start(&self.peer, &self.auth, &self.launcher, self.args.kill_mode);
+            let Some(witness) = self.signals.unless_stopped(starting).await else { return Ok(0) };
             let witness = witness?;
             let campaign = self.peer.elections().campaign_handling_drain(self.args.election.clone());
             if let Some(status) = self.follow_campaign(&campaign, witness).await? {
@@ -182,15 +186,17 @@ impl Wrapper {
         }
     }
 
-    /// Waits to lead, and then runs the command. Returns the exit status, or `None` to campaign again. The command's
-    /// group is empty when this function returns.
+    /// Waits to lead, and then runs the command. Returns the exit status, or `None` to campaign again. All processes of
+    /// the command have ended when this function returns.
     async fn follow_campaign(
         &mut self,
         campaign: &CampaignHandle,
         mut witness: Witness,
     ) -> Result<Option<u8>, Failure> {
         let election = self.args.election.clone();
-        let elected = wait_for_outcome(campaign, &mut witness, &self.peer, &self.auth);
+        let restart =
+            async || Witness::start(&self.peer, &self.auth, &self.launcher, self.args.kill_mode).await;
+        let elected = wait_for_outcome(campaign, &mut witness, restart);
         let (member, token, needs_lease) = match self.signals.unless_stopped(elected).await.transpose()? {
             None => return Ok(Some(0)),
             Some(CampaignState::Leading { member, token, needs_lease }) => {
@@ -214,20 +220,11 @@ impl Wrapper {
             Some(CampaignState::Lost(_) | CampaignState::Waiting) => return Ok(None),
         };
         inform(&format!("leading {election} with token {token}"));
-        let group = self.launcher(member, token).and_then(|launcher| {
-            Group::spawn(launcher, self.args.kill_mode, Some(witness.supervisor.marker()))
-        });
-        let group = group.inspect_err(|_| {
-            campaign.explain("its command did not start".to_owned());
-            campaign.fail();
-        });
-        let group = group.map_err(|e| Failure::running(format!("cannot start the command: {e}")))?;
-        let started = time_including_suspend();
+        let (started, tree) = (time_including_suspend(), &mut witness.tree);
         let mut term =
-            Term { campaign, member, needs_lease, group, witness, is_stopping: false, step_down: None };
+            Term { campaign, member, token, needs_lease, tree, is_stopping: false, step_down: None };
         let ending = self.run_command(&mut term).await;
-        let status = term.group.kill().await;
-        term.witness.release();
+        let status = term.tree.kill().await;
         if term.step_down.is_none() {
             campaign.explain(match ending {
                 _ if term.is_stopping => "it was stopped by a signal".to_owned(),
@@ -286,25 +283,19 @@ impl Wrapper {
         self.signals.unless_stopped(sleep(pause)).await.is_none().then_some(0)
     }
 
-    fn launcher(&self, member: MemberId, token: u64) -> std::io::Result<Command> {
-        let mut launcher = self.launcher.command()?;
-        launcher
-            .env(TOKEN_VARIABLE, token.to_string())
-            .env(ELECTION_VARIABLE, &self.args.election)
-            .env(MEMBER_VARIABLE, member.to_string());
-        Ok(launcher)
-    }
-
     /// Lets the command run until it must be killed. Forwards signals, and renews the supervisor's deadline.
     async fn run_command(&mut self, term: &mut Term<'_>) -> Ending {
-        if term.group.progress_from(Progress::Starting).await != Progress::Ready {
-            return Ending::Finished;
-        }
+        let variables = [
+            (TOKEN_VARIABLE, term.token.to_string()),
+            (ELECTION_VARIABLE, self.args.election.clone()),
+            (MEMBER_VARIABLE, term.member.to_string()),
+        ];
+        let mut variables = Some(variables.map(|(name, value)| (name.to_owned(), value)).into());
         let lease = self.peer.active_until();
         let mut lease_end = Duration::MAX;
         // A command that needs a lease never runs without a deadline.
         let mut deadline = if term.needs_lease { Duration::ZERO } else { Duration::MAX };
-        let mut is_paused = true;
+        let mut is_paused = false;
         let mut grace = std::pin::pin!(sleep(Duration::MAX));
         let mut check = JoinSet::new();
         if let Some(thread) = &self.checks {
@@ -325,52 +316,52 @@ impl Wrapper {
             if time_including_suspend() >= deadline {
                 return Ending::Lost(LossReason::LeaseLapsed);
             }
-            if term.witness.supervisor.watch(term.group.id(), deadline).is_err() {
-                return after_supervisor(term.witness.supervisor.take_kill_notice());
+            term.tree.set_deadline(deadline);
+            if let Some(variables) = variables.take() {
+                term.tree.run(variables);
             }
             if std::mem::take(&mut is_paused) {
-                term.group.signal(Signal::CONT);
+                term.tree.resume();
             }
             let was_ending = term.is_ending();
             tokio::select! {
                 biased;
-                _ = term.group.exited(was_ending) => {
-                    let was_killed = term.witness.supervisor.take_kill_notice();
-                    return if was_killed { Ending::Lost(LossReason::LeaseLapsed) } else { Ending::Finished };
-                }
-                has_killed = term.witness.supervisor.ended() => return after_supervisor(has_killed),
+                outcome = term.tree.outcome(was_ending) => return match outcome {
+                    Outcome::Exited(_) => Ending::Finished,
+                    Outcome::Expired => Ending::Lost(LossReason::LeaseLapsed),
+                    Outcome::SupervisorDied => Ending::SupervisorFailed,
+                },
                 () = term.campaign.lost_ignoring_drain() => {}
                 CampaignState::Lost(LossReason::Drained) = term.campaign.wait_for(|_| false), if !was_ending => {
                     print_line("coterie: stopping the command, because this member is drained");
                     term.step_down = Some(StepDown::Drained);
-                    term.group.request_stop(Signal::TERM);
+                    term.tree.request_stop(Signal::TERM);
                 }
                 Some(Ok(CheckFailure { kind, reason })) = check.join_next(), if !was_ending => {
                     term.campaign.explain(format!("the health check of its command has failed: {kind}"));
                     print_line(&format!("coterie: stopping the command, because its health check failed: {reason}"));
                     term.step_down = Some(StepDown::Unhealthy(reason));
-                    term.group.request_stop(Signal::TERM);
+                    term.tree.request_stop(Signal::TERM);
                 }
                 () = &mut grace => {
-                    let running = term.group.describe_running();
+                    let running = term.tree.describe_running();
                     print_line(&format!("coterie: killing {running}, which did not exit within {:?}", self.args.grace));
                     return Ending::Finished;
                 }
                 request = self.signals.next() => match request {
-                    Request::Stop(Signal::INT) if term.is_stopping && term.group.has_exited() => {
+                    Request::Stop(Signal::INT) if term.is_stopping && term.tree.has_exited() => {
                         return Ending::Finished;
                     }
                     Request::Stop(signal) => {
                         // A second signal makes many programs abort their work.
                         if term.step_down.is_none() || term.is_stopping {
-                            term.group.request_stop(signal);
+                            term.tree.request_stop(signal);
                         }
                         term.is_stopping = true;
                     }
-                    Request::Forward(signal) => term.group.forward(signal),
+                    Request::Forward(signal) => term.tree.forward(signal),
                     Request::Suspend => {
-                        // The kernel would discard SIGTSTP, because the group's parent is in another session.
-                        term.group.signal(Signal::STOP);
+                        term.tree.pause();
                         suspend();
                         is_paused = true;
                     }
@@ -389,23 +380,18 @@ impl Wrapper {
 async fn wait_for_outcome(
     campaign: &CampaignHandle,
     witness: &mut Witness,
-    peer: &Handle,
-    auth: &Authenticator,
+    restart: impl AsyncFn() -> Result<Witness, Failure>,
 ) -> Result<CampaignState, Failure> {
     loop {
         tokio::select! {
             biased;
-            _ = witness.supervisor.ended() => {
-                *witness = Witness::start(peer, auth).await?;
+            _ = witness.tree.outcome(false) => {
+                *witness = restart().await?;
                 print_line("coterie: warning: the supervisor died; started a new one");
             }
             state = campaign.wait_for(|state| *state != CampaignState::Waiting) => return Ok(state),
         }
     }
-}
-
-fn after_supervisor(has_killed: bool) -> Ending {
-    if has_killed { Ending::Lost(LossReason::LeaseLapsed) } else { Ending::SupervisorFailed }
 }
 
 /// Returns when the supervisor must kill the command. A tenth of the remaining lease is left for the kill to work.

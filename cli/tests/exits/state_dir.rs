@@ -9,7 +9,7 @@ use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::exit_report::report_exit;
 use coterie_common::wire::message::{ExitReport, ExitStatement, Witness};
 use coterie_local_cluster::directory::seed_list_path;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 use super::{add_peer, assert_lease_holds, assert_no_proof, explain, form, set_options};
 use crate::common::candidate::Candidate;
@@ -164,20 +164,26 @@ fn successors_wait_for_a_working_client_and_not_for_an_idle_one() {
 }
 
 #[test]
-fn successor_waits_for_the_lease_while_the_wrapped_command_runs() {
+fn successor_proves_the_end_of_a_wrapped_command_only_with_its_supervisor() {
     let (mut cluster, files) = (form(false), tempfile::tempdir().unwrap());
     let (directory, started) = (files.path().join("state"), files.path().join("pid"));
-    let peer = add_peer(&mut cluster, &[&option(&directory), "--", "sleep", "100"]);
+    let daemon = format!(
+        "setsid sh -c \"echo $PPID \\$\\$ > {}; exec sleep 100\" & exec sleep 100",
+        started.display()
+    );
+    // Returns the IDs of the supervisor and the daemon.
+    let take_ids = || {
+        wait_until("the daemon", || fs::read_to_string(&started).is_ok_and(|it| it.ends_with('\n')));
+        let text = fs::read_to_string(&started).unwrap();
+        fs::remove_file(&started).unwrap();
+        Vec::from_iter(text.split_whitespace().map(|id| Pid::from_raw(id.parse().unwrap()).unwrap()))
+    };
+    let peer = add_peer(&mut cluster, &[&option(&directory), "--", "sh", "-c", &daemon]);
+    let first = take_ids();
     crash(&mut cluster, peer, &directory);
-
-    let escapes = format!("setsid sh -c 'echo $$ > {}; exec sleep 100' & exec sleep 100", started.display());
-    set_options(&mut cluster, &[&option(&directory), "--", "sh", "-c", &escapes]);
     restart(&mut cluster, peer, "ACTIVE");
-    let mut survivor = None;
-    wait_until("the survivor", || {
-        survivor = fs::read_to_string(&started).ok().and_then(|it| Pid::from_raw(it.trim().parse().ok()?));
-        survivor.is_some()
-    });
+    assert!(test_kill_process(first[1]).is_err());
+    let [supervisor, survivor] = take_ids()[..] else { panic!("the daemon writes two IDs") };
     wait_until("the first replacement", || explain(&cluster, &["--since", "1h"]).contains("was proved"));
     let seeds = cluster.seeds();
     cluster.wait("every seed to apply it", 0, |events| {
@@ -185,13 +191,17 @@ fn successor_waits_for_the_lease_while_the_wrapped_command_runs() {
         seeds.iter().all(|seed| joins(*seed) == 2)
     });
     cluster.seen.clear();
-    crash(&mut cluster, peer, &directory);
+    wait_for_statement(&cluster, peer, &directory);
+    // The paused peer cannot take the place of its supervisor.
+    cluster.pause(peer);
+    kill_process(supervisor, Signal::KILL).unwrap();
+    cluster.kill(peer);
     set_options(&mut cluster, &[&option(&directory)]);
     cluster.start(peer);
     cluster.wait("a withheld join", 0, |events| {
         events.iter().any(|(_, it)| it.event == "REGISTER_VOTE" && it.get("reason").starts_with("promised"))
     });
-    kill_process(survivor.unwrap(), Signal::KILL).unwrap();
+    kill_process(survivor, Signal::KILL).unwrap();
     assert_no_proof(&mut cluster);
     wait_until("the warning", || cluster.stderr().contains("the previous peer's command may still run"));
 }

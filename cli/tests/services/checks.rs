@@ -8,9 +8,9 @@ use crate::common::http::{get, http_address};
 use crate::common::{ClusterLogs, TestCluster, command, run, wait_until};
 
 /// Checks often. The timeout is long, so that a busy machine fails no check.
-const OFTEN: [&str; 4] = ["--health-interval", "20ms", "--health-timeout", "20s"];
+pub(super) const OFTEN: [&str; 4] = ["--health-interval", "20ms", "--health-timeout", "20s"];
 
-fn wait_for_reason(cluster: &mut TestCluster, peer: usize, event: &str, reason: &str) {
+pub(super) fn wait_for_reason(cluster: &mut TestCluster, peer: usize, event: &str, reason: &str) {
     cluster.wait_for(&format!("{event} with {reason}"), 0, &[peer], |_, e| {
         e.event == event && e.line.contains(reason)
     });
@@ -83,7 +83,7 @@ fn flapping_command_is_held_unhealthy() {
 }
 
 /// Returns whether a process has exited. A zombie has no command line.
-fn has_ended(id: &str) -> bool {
+pub(super) fn has_ended(id: &str) -> bool {
     std::fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default().is_empty()
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod backend;
 mod changes;
+mod check_commands;
 mod checks;
 #[cfg(feature = "dns")]
 mod dns_limits;

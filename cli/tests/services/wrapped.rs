@@ -311,8 +311,7 @@ fn stop_waits_for_the_whole_group() {
     peer.signal(Signal::TERM);
     peer.assert_exits_with(0);
     assert!(
-        peer.is_group_dead()
-            && peer.read("stderr").contains("killing the rest of the command's process group")
+        peer.is_group_dead() && peer.read("stderr").contains("killing the rest of the command's processes")
     );
 }
 
@@ -376,17 +375,55 @@ fn failed_join_stops_the_command() {
     assert!(peer.is_group_dead() && peer.read("stdout").contains("got TERM"));
 }
 
+/// Starts a peer whose command has left a daemon that ignores SIGTERM, and returns that daemon's ID too.
+fn serve_with_daemon(cluster: &TestCluster, options: &[&str]) -> (Peer, i32) {
+    let peer =
+        Peer::serve(cluster, options, r#"(setsid sh -c 'trap "" TERM; echo $$ > daemon; exec sleep 100' &)"#);
+    peer.wait_for("daemon", "\n");
+    let daemon = peer.read("daemon").trim().parse().unwrap();
+    (peer, daemon)
+}
+
 #[test]
-fn killed_peer_takes_the_group_with_it_after_a_change_of_supervisor() {
+fn descendants_end_before_the_peer_does() {
     let cluster = form(&[]);
-    let peer = Peer::serve(&cluster, &[], "");
-    let is_supervisor = |child: &i32| describe(*child).is_some_and(|(name, ..)| name == "peer-supervisor");
-    let first = children(peer.id()).into_iter().find(is_supervisor).unwrap();
-    send(first, Signal::KILL);
-    peer.wait_for("stderr", "started a new one");
-    assert!(peer.processes().into_iter().all(is_alive));
+    let kill_supervisor = |peer: &mut Peer| {
+        let is_supervisor =
+            |child: &i32| describe(*child).is_some_and(|(name, ..)| name == "peer-supervisor");
+        send(children(peer.id()).into_iter().find(is_supervisor).unwrap(), Signal::KILL);
+        peer.wait_for("stderr", "its supervisor has died");
+    };
+    type Ending = fn(&mut Peer);
+    let endings: [(Ending, i32); 3] =
+        [(|peer| peer.type_line("4"), 4), (|peer| peer.signal(Signal::TERM), 0), (kill_supervisor, 137)];
+    for (end, status) in endings {
+        let (mut peer, daemon) = serve_with_daemon(&cluster, &["--stop-timeout", "1s"]);
+        end(&mut peer);
+        peer.assert_exits_with(status);
+        assert!(peer.is_group_dead() && !is_alive(daemon));
+    }
+}
+
+#[test]
+fn killed_peer_takes_the_descendants_with_it() {
+    let cluster = form(&[]);
+    let (peer, daemon) = serve_with_daemon(&cluster, &[]);
     peer.signal(Signal::KILL);
-    wait_until("the group to die", || peer.is_group_dead());
+    wait_until("all to die", || peer.is_group_dead() && !is_alive(daemon));
+}
+
+#[test]
+fn daemon_of_a_hook_outlives_the_command() {
+    let cluster = form(&[]);
+    let hook = "test -e hook || { setsid sleep 100 & echo $! > hook; }";
+    let (mut peer, daemon) = serve_with_daemon(&cluster, &["--on-event", hook]);
+    let _client = Client::join(&cluster);
+    peer.wait_for("hook", "\n");
+    peer.type_line("0");
+    peer.assert_exits_with(0);
+    let of_hook = peer.read("hook").trim().parse().unwrap();
+    assert!(is_alive(of_hook) && !is_alive(daemon));
+    send(of_hook, Signal::KILL);
 }
 
 #[test]

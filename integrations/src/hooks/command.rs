@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use coterie_common::base::log_event::escape_controls;
 use coterie_common::net::diagnostics;
-use coterie_supervision::shell_command::{self, Input, kill_group};
+use coterie_supervision::shell_command::{self, kill_group};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::RwLock;
@@ -43,7 +43,7 @@ impl RunningHooks {
 }
 
 async fn run(command: &str, event: &Value, time_max: Duration) -> Result<(), String> {
-    let mut shell = shell_command::prepare(command, Input::Pipe);
+    let mut shell = shell_command::prepare(command);
     // Redirect stdout, because the node's stdout is its event log, which other programs parse.
     shell.stdout(io::stderr());
     if diagnostics::is_json() {

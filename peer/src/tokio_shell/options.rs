@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, Parser};
 use coterie_common::base::clock::Clock;
 use coterie_common::base::limits::{CAMPAIGNS_PER_MEMBER_MAX, CANDIDACIES_PER_MEMBER_MAX, TAG_BYTES_MAX};
-use coterie_common::health::warnings::CPU_THROTTLED;
+use coterie_common::health::warnings::{CPU_THROTTLED, PROCESS_UNKILLABLE};
 use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::Failure;
 use coterie_common::net::cpu_watch::watch_cpu_quota;
@@ -22,7 +22,7 @@ use coterie_common::net::{Authenticator, Identity, check, tcp};
 use coterie_common::state::election::{InvalidName, check_name};
 use coterie_common::{Role, Tags, Wire, tag_bytes};
 use coterie_integrations::IntegrationArgs;
-use coterie_supervision::child::{exit_with, reap_orphans, run_helper};
+use coterie_supervision::child::{exit_with, reap_orphans, run_helper, watch_unkillable};
 use tokio::task::JoinHandle;
 
 use super::api::start_with_registrations;
@@ -298,6 +298,10 @@ impl PeerArgs {
         tokio::spawn(
             async move { watch_cpu_quota(|detail| warned.set_warning(&CPU_THROTTLED, detail)).await },
         );
+        let warned = handle.clone();
+        tokio::spawn(async move {
+            watch_unkillable(|detail| warned.set_warning(&PROCESS_UNKILLABLE, detail)).await
+        });
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));
         }

@@ -2,8 +2,7 @@
 //!
 //! - `definition` parses a check of the command line, and `probe` runs it once.
 //! - `network` is every check that connects to a target. `url` parses the target. `http`, `grpc` and `https` are its clients.
-//! - `command` runs a shell command or a script, and `process_tree` finds its descendants.
-//!   `survivors` delays a command whose earlier runs have left processes.
+//! - `command` runs a shell command or a script. `survivors` delays a command whose earlier runs have left processes.
 //! - `schedule` repeats a check, and `damping` turns the results into a health state that changes rarely.
 
 mod command;
@@ -17,7 +16,6 @@ mod http;
 mod https;
 mod network;
 mod probe;
-mod process_tree;
 mod schedule;
 mod survivors;
 mod url;

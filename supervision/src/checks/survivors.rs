@@ -1,6 +1,6 @@
 //! Keeps the processes of a failing command from piling up.
 //!
-//! A process survives its run if it belongs to another user, hangs in the kernel, or has lost its parent. The runs are
+//! A process survives its run if it belongs to another user or hangs in the kernel. The runs are
 //! counted by command, so that the count outlasts an edit of the check.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,18 +9,12 @@ use std::time::Duration;
 use coterie_common::Instant;
 use coterie_common::base::clock::Clock;
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
 
-use super::process_tree::Process;
-
-/// The surviving runs at which a command first waits, and at which it stops. A single one may have started a daemon.
+/// The surviving runs at which a command first waits, and at which it stops.
 const RUNS: (usize, usize) = (2, 8);
 
 /// The first wait. Each further surviving run doubles it. Without retries, a recovered service would stay unhealthy.
 const WAIT: Duration = Duration::from_secs(30);
-
-/// The time between two looks at a process that has survived SIGKILL.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 struct Run {
     command: String,
@@ -37,18 +31,8 @@ fn surviving() -> MutexGuard<'static, Vec<Run>> {
     runs
 }
 
-/// Counts a failed run until its pipes have closed and its `processes` have ended.
-pub(super) fn watch(
-    command: &str,
-    processes: Vec<Process>,
-    pipes_closed: impl Future<Output = ()> + Send + 'static,
-) {
-    let task = tokio::spawn(async move {
-        pipes_closed.await;
-        while processes.iter().any(Process::is_running) {
-            sleep(POLL_INTERVAL).await;
-        }
-    });
+/// Counts a failed run until `task` has finished, which waits for the run's processes.
+pub(super) fn watch(command: &str, task: JoinHandle<()>) {
     surviving().push(Run { command: command.to_owned(), clock: Clock::start(), task });
 }
 
@@ -68,13 +52,15 @@ pub(super) fn check(command: &str) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::sleep;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn waits_double_until_eight_runs_survive() {
         let mut waits = Vec::new();
         for _ in 0..8 {
-            watch("stuck", Vec::new(), std::future::pending());
+            watch("stuck", tokio::spawn(std::future::pending()));
             let mut seconds = 0;
             while check("stuck").is_err() && seconds < 9_000 {
                 sleep(Duration::from_secs(10)).await;

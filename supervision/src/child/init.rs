@@ -5,13 +5,18 @@
 
 use std::io;
 use std::os::unix::process::CommandExt;
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::timeout;
 
-use super::group::shell_status;
 use super::helper::own_program;
+use super::reaper::{exit_status, shell_status};
 use super::signals::{Request, Signals};
+
+/// How long the other processes may run after a signal has ended the child. A supervisor needs up to 2 s for its report.
+const AFTER_CRASH_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The child's relation to the container's terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,15 +32,26 @@ pub fn run_as_init(terminal: Terminal) -> io::Result<u8> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let mut signals = Signals::install()?;
         let mut child_changes = signal(SignalKind::child())?;
-        let mut command = own_program()?;
+        let mut command = own_program("coterie")?;
         if terminal == Terminal::Detached {
             command.process_group(0);
         }
         let child = Pid::from_child(&command.args(std::env::args_os().skip(1)).spawn()?);
         loop {
             while let Ok(Some((reaped, status))) = wait(WaitOptions::NOHANG) {
-                if let Some(status) = shell_status(status).filter(|_| reaped == child) {
-                    return Ok(status);
+                if let Some(status) = exit_status(status).filter(|_| reaped == child) {
+                    // This process's exit kills all others, so a supervisor could not prove the end of its command.
+                    let reap_all = async {
+                        while let Ok(reaped) = wait(WaitOptions::NOHANG) {
+                            if reaped.is_none() {
+                                child_changes.recv().await;
+                            }
+                        }
+                    };
+                    if status.code().is_none() {
+                        let _ = timeout(AFTER_CRASH_TIME_MAX, reap_all).await;
+                    }
+                    return Ok(shell_status(status));
                 }
             }
             tokio::select! {

@@ -1,20 +1,22 @@
-//! Runs a command as a child that cannot outlive this process. `coterie lead` and `peer -- COMMAND` use it.
+//! Runs a command so that none of its processes outlives this one. `coterie lead`, `peer -- COMMAND` and health checks use it.
 //!
-//! Three processes take part. The *wrapper* is this process. The *command* is its child, and leads a session and a process
-//! group of its own. The *supervisor* is another child, which kills that group if the wrapper dies or misses a deadline.
-//! The command starts as a *launcher*, which pauses until the supervisor knows the group. The command therefore never
-//! runs unsupervised. The supervisor of `coterie lead` is also the wrapper's *witness*: it reports to the seeds when the
-//! wrapper and all processes of its command have ended.
+//! The *wrapper* is this process. Its child is the *supervisor*, whose child is the *command*. The command leads a session
+//! and a process group of its own. On Linux, the supervisor adopts the command's orphans, so every descendant stays below
+//! it. It kills them all on the wrapper's order, at the wrapper's deadline, and when the wrapper dies. If the supervisor
+//! dies, the wrapper adopts and kills them.
 //!
-//! The launcher and the supervisor are this program again, so its `main` function must begin with [`run_helper`].
+//! The supervisor of `coterie lead` is also the wrapper's *witness*: it reports to the seeds when the wrapper and all
+//! those processes have ended.
+//!
+//! The supervisor is this program again, so its `main` function must begin with [`run_helper`].
 
+#[cfg(unix)]
+mod descendants;
 #[cfg(unix)]
 mod dispatch;
 #[cfg(unix)]
 #[doc(hidden)]
 pub mod fuzz;
-#[cfg(unix)]
-mod group;
 #[cfg(unix)]
 mod helper;
 #[cfg(unix)]
@@ -22,11 +24,24 @@ mod init;
 #[cfg(unix)]
 mod launcher;
 #[cfg(unix)]
+mod link;
+#[cfg(unix)]
 mod orphans;
+#[cfg(not(unix))]
+mod plain_script;
+#[cfg(unix)]
+mod protocol;
+#[cfg(unix)]
+mod reaper;
+#[cfg(unix)]
+mod script;
 #[cfg(unix)]
 mod signals;
 #[cfg(unix)]
 mod supervisor;
+#[cfg(unix)]
+mod tree;
+mod unkillable;
 #[cfg(unix)]
 mod witness;
 
@@ -35,29 +50,29 @@ use std::process::ExitCode;
 use coterie_common::net::Failure;
 use coterie_common::net::process::exit;
 
+#[cfg(not(unix))]
+pub(crate) use plain_script::Script;
+#[cfg(unix)]
+pub(crate) use script::Script;
+pub use unkillable::{Unkillable, watch_unkillable};
 #[cfg(unix)]
 pub use {
     dispatch::run_helper,
-    group::{Group, Progress},
     init::{Terminal, run_as_init},
     launcher::{Launcher, check_program},
     orphans::{is_init, reap_orphans},
     rustix::process::Signal,
     signals::{Request, Signals, suspend},
-    supervisor::{StatementSender, Supervisor},
-    witness::is_gone,
+    tree::{Outcome, StatementSender, Tree},
 };
+
+/// What a supervisor writes into a peer's file when all processes of the command have ended.
+pub const ENDED_MARK: &[u8] = b"coterie command ended\n";
 
 /// Returns `None`, because only Unix systems have helper processes.
 #[cfg(not(unix))]
 pub fn run_helper() -> Option<ExitCode> {
     None
-}
-
-/// Returns `false`, because only Unix systems have process groups.
-#[cfg(not(unix))]
-pub fn is_gone(_: u32) -> bool {
-    false
 }
 
 /// Does nothing, because only Unix systems have zombies.
@@ -67,9 +82,9 @@ pub fn reap_orphans() {}
 /// The processes of a command that receive a forwarded signal or the stop signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum KillMode {
-    /// Every process of the command's group
+    /// All the command's processes get the stop signal, and its process group gets the other signals
     Group,
-    /// Only the command, which stops its own workers; the final SIGKILL still reaches the group
+    /// Only the command, which stops its own workers; the final SIGKILL still reaches all processes
     Mixed,
 }
 

@@ -2,6 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
+mod descendants;
 mod exits;
 mod failures;
 mod maintenance;
@@ -355,18 +356,6 @@ fn suspending_the_wrapper_suspends_the_command() {
     wrapper.signal(Signal::CONT);
     wrapper.type_line("4");
     assert_eq!(wrapper.status(), Some(4));
-}
-
-#[test]
-fn child_in_another_session_escapes() {
-    let cluster = form(&[]);
-    let script = "setsid sh -c 'echo run 0 $$ $$; exec sleep 100' & read line";
-    let mut wrapper = Wrapper::start(&cluster, &[], &["sh", "-c", script]);
-    let escaped = wrapper.wait_for_run(0);
-    wrapper.type_line("");
-    assert_eq!(wrapper.status(), Some(0));
-    assert!(!escaped.is_dead());
-    kill_process(Pid::from_raw(escaped.shell).unwrap(), Signal::KILL).unwrap();
 }
 
 #[test]

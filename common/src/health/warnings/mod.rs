@@ -488,6 +488,18 @@ kinds! {
         fails_doctor: false,
     }
 
+    PROCESS_UNKILLABLE {
+        key: "a process cannot be killed",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "A process of a wrapped command or of a health check has \
+                  [survived SIGKILL](processes.md#a-process-that-cannot-be-killed). A wrapper neither resigns nor \
+                  leaves meanwhile.",
+        remedy: "The member's stderr names the process. Kill it as root, or repair the device or the mount that it \
+                 waits for.",
+        is_urgent: true,
+    }
+
     HOOK_FAILING {
         key: "*hook* is failing",
         nodes: Nodes::All,

@@ -95,10 +95,3 @@ pub(super) fn peer_pidfd(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     // SAFETY: the call has succeeded, so the kernel has opened this descriptor for the caller alone.
     Ok(unsafe { OwnedFd::from_raw_fd(pidfd) })
 }
-
-/// Returns the ID of a process's session. It is 0 for a kernel thread, which `rustix` cannot return.
-pub(super) fn session_of(pid: libc::pid_t) -> io::Result<libc::pid_t> {
-    // SAFETY: the call takes no pointer.
-    let session = unsafe { libc::getsid(pid) };
-    if session >= 0 { Ok(session) } else { Err(io::Error::last_os_error()) }
-}

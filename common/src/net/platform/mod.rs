@@ -170,14 +170,3 @@ pub fn is_on_local_file_system(file: &std::fs::File) -> bool {
         [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1, 0xca45_1a4e, 0x0102_1994, 0x794c_7630];
     rustix::fs::fstatfs(file).is_ok_and(|it| LOCAL.contains(&(it.f_type as u32)))
 }
-
-/// Returns the ID of the session of the process `pid`. It fails on other systems than Linux.
-pub fn session_of(pid: u32) -> std::io::Result<i32> {
-    #[cfg(target_os = "linux")]
-    return linux::session_of(pid.cast_signed());
-    #[cfg(not(target_os = "linux"))]
-    {
-        let _ = pid;
-        Err(std::io::ErrorKind::Unsupported.into())
-    }
-}

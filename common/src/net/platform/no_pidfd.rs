@@ -18,10 +18,6 @@ impl Process {
         unsupported()
     }
 
-    pub fn with_id(_: u32) -> io::Result<Self> {
-        unsupported()
-    }
-
     pub fn parent() -> io::Result<Self> {
         unsupported()
     }

@@ -33,11 +33,6 @@ impl Process {
         Process::open(getppid())
     }
 
-    /// Returns the process that has this ID now.
-    pub fn with_id(id: u32) -> io::Result<Self> {
-        Process::open(id.try_into().ok().and_then(Pid::from_raw))
-    }
-
     fn open(id: Option<Pid>) -> io::Result<Self> {
         let hidden = || io::Error::other("the process is in another PID namespace, which needs Linux 6.9");
         Ok(Process { pidfd: pidfd_open(id.ok_or_else(hidden)?, PidfdFlags::empty())?, id })

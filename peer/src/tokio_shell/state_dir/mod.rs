@@ -3,6 +3,7 @@
 //! A peer holds an exclusive lock on `peer.lock` until its process ends. A successor that gets this lock therefore knows
 //! that the peer has ended. It reports that as soon as no client of that peer can still be working.
 
+mod command;
 mod kernel;
 mod place;
 pub(super) mod record;
@@ -25,7 +26,6 @@ use coterie_common::net::storage_watch::StorageWatch;
 use coterie_common::wire::message::{ExitReport, ExitStatement, Witness};
 use coterie_common::{Scope, Tags};
 use coterie_integrations::{Integrations, RegistrationsFile};
-use coterie_supervision::child::is_gone;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -133,20 +133,18 @@ async fn lock_directory(file: &File) -> Result<Option<String>, String> {
 /// Returns the exits in the record of a predecessor that has held the lock `own`, if that proves them.
 async fn proved_exits(path: &Path, text: &str, own: &str) -> Vec<(Duration, ExitStatement)> {
     let Some(record) = Record::parse(text).filter(|it| it.lock == own) else { return Vec::new() };
-    if let Some((name, group)) = &record.command {
-        let file =
-            File::open(path.join(COMMAND_LOCK_FILE)).ok().filter(|it| name_file(it).as_ref() == Some(name));
-        let has_ended = |file: &File| file.try_lock().is_ok() && (*group == 0 || is_gone(*group));
-        if wait_for(|| file.as_ref().map_or(Some(false), |it| has_ended(it).then_some(true))).await
-            != Some(true)
-        {
-            tracing::warn!(
-                "the previous peer's command may still run, so this peer waits for that peer's lease"
-            );
-            return Vec::new();
+    let Some(name) = &record.command else { return record.exits };
+    if let Ok(file) = File::open(path.join(COMMAND_LOCK_FILE))
+        && name_file(&file).as_ref() == Some(name)
+    {
+        match wait_for(|| command::has_ended(&file)).await {
+            Some(true) => return record.exits,
+            Some(false) => {}
+            None => drop(tokio::spawn(command::warn_while_running(file))),
         }
     }
-    record.exits
+    tracing::warn!("the previous peer's command may still run, so this peer waits for that peer's lease");
+    Vec::new()
 }
 
 /// Returns the exit statement of the peer that has just ended on the directory at `path`, if no client of it can be working.
@@ -300,26 +298,17 @@ impl StateDir {
         }
     }
 
-    /// Returns a new locked file that the peer's command must inherit.
+    /// Records that a command starts. Returns a new locked file for its supervisor, unless the disk refuses one.
     #[cfg(unix)]
-    pub(super) async fn start_command(&self) -> io::Result<File> {
+    pub(super) async fn start_command(&self) -> io::Result<Option<File>> {
         let path = self.0.path.join(COMMAND_LOCK_FILE);
-        // A process of an earlier command may still hold the old file.
-        if path.metadata().is_ok_and(|it| it.len() == 0) {
-            std::fs::remove_file(&path)?;
-        }
-        let file = open_private(&path)?;
-        file.try_lock()?;
-        let name = name_file(&file).ok_or_else(|| io::Error::other("cannot read the lock file's inode"))?;
-        lock(&self.0.state).record.command = Some((name, 0));
-        self.save().await.map(|()| file)
-    }
-
-    /// Records the command's process group, which also covers the processes that close their descriptors.
-    #[cfg(unix)]
-    pub(super) async fn set_command_group(&self, group: u32) -> io::Result<()> {
-        lock(&self.0.state).record.command.iter_mut().for_each(|(_, known)| *known = group);
-        self.save().await
+        let file = command::create(&path).inspect_err(|error| {
+            tracing::warn!("cannot create {}, so a crash costs a lease: {error}", path.display());
+        });
+        // No file has the name `none`, so a successor then finds no proof.
+        let name = file.as_ref().ok().and_then(name_file).unwrap_or_else(|| "none".to_owned());
+        lock(&self.0.state).record.command = Some(name);
+        self.save().await.map(|()| file.ok())
     }
 
     /// Writes the latest state, or else empties the file. Fails if the file may still have an earlier record.

@@ -3,7 +3,7 @@
 //! ```text
 //! coterie peer lock 1
 //! lock BOOT_ID DEVICE:INODE          the lock that the peer has held
-//! command DEVICE:INODE GROUP         the lock that its command has inherited, and that command's process group or 0
+//! command DEVICE:INODE 0             the file that gets the mark of its command's end; a reader ignores the number
 //! exit MILLISECONDS STATEMENT        a run that ends with the peer, and for how long its clients may work after that
 //! end
 //! ```
@@ -22,7 +22,7 @@ pub(super) const EXITS_MAX: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) lock: String,
-    pub(super) command: Option<(String, u32)>,
+    pub(super) command: Option<String>,
     /// The oldest is first.
     pub(super) exits: Vec<(Duration, ExitStatement)>,
 }
@@ -41,7 +41,7 @@ impl Record {
             let (kind, rest) = line.split_once(' ')?;
             let (first, rest) = rest.split_once(' ')?;
             match kind {
-                "command" => record.command = Some((first.to_owned(), rest.parse().ok()?)),
+                "command" => record.command = Some(first.to_owned()),
                 "exit" if record.exits.len() < EXITS_MAX => {
                     record.exits.push((Duration::from_millis(first.parse().ok()?), rest.parse().ok()?));
                 }
@@ -61,8 +61,8 @@ impl Record {
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{HEADER}1\nlock {}", self.lock)?;
-        if let Some((lock, group)) = &self.command {
-            writeln!(f, "command {lock} {group}")?;
+        if let Some(file) = &self.command {
+            writeln!(f, "command {file} 0")?;
         }
         for (wait, statement) in &self.exits {
             writeln!(f, "exit {} {statement}", wait.as_nanos().div_ceil(1_000_000))?;
@@ -95,7 +95,7 @@ mod tests {
     fn largest_record_fits_in_a_page_and_no_part_of_it_parses() {
         let file = format!("{0}:{0}", u64::MAX);
         let lock = format!("{} {file}", "0".repeat(36));
-        let mut record = Record { lock, command: Some((file, u32::MAX)), exits: Vec::new() };
+        let mut record = Record { lock, command: Some(file), exits: Vec::new() };
         (60_000..60_020).for_each(|port| record.push(Duration::from_secs(60), statement(port)));
         assert_eq!((record.exits.len(), &record.exits[EXITS_MAX - 1].1), (EXITS_MAX, &statement(60_019)));
         let text = record.to_string();

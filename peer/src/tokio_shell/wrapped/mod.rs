@@ -34,7 +34,7 @@ pub(super) struct WrapArgs {
     #[arg(help_heading = "Services")]
     drain_time: Option<Duration>,
 
-    /// Time that COMMAND and its process group have to exit after the stop signal, before the peer kills them; also
+    /// Time that COMMAND and its descendants have to exit after the stop signal, before the peer kills them; also
     /// the time that HTTP clients have to release their leaderships and shards
     #[arg(long, value_name = "TIME", default_value = "5s", env = "COTERIE_STOP_TIMEOUT", value_parser = parse_duration)]
     #[arg(help_heading = "Services")]

@@ -6,7 +6,6 @@
 //! | exits with status 0 | leaves |
 //! | is stopped, after a signal to the peer | drains first, and leaves afterwards |
 
-use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use coterie_common::net::{Failure, notify};
 use coterie_common::{Advertisement, Health};
 use coterie_integrations::Registrations;
 use coterie_supervision::child::{
-    self, Group, KillMode, Launcher, Progress, Request, Signal, Signals, Supervisor, suspend,
+    self, KillMode, Launcher, Outcome, Request, Signal, Signals, Tree, suspend,
 };
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout, timeout_at};
@@ -40,6 +39,9 @@ const STOP_TIME_MAX: Duration = Duration::from_millis(9_500);
 
 /// How long the peer waits for the commit of its command's failure. The wait delays the command's restart.
 const FAILURE_COMMIT_TIME_MAX: Duration = Duration::from_millis(250);
+
+/// The status of a command that SIGKILL has ended.
+const KILLED: u8 = 137;
 
 /// The command of a peer, before it starts.
 pub(in crate::tokio_shell) struct Wrapper {
@@ -128,7 +130,7 @@ impl Wrapper {
                 registrations.stop();
                 // A death takes a ballot, and the end of any lease. This takes one log entry.
                 let has_services = mark_unhealthy(peer, &format!("command: exit status {status}"));
-                command.kill().await;
+                command.tree.kill().await;
                 if status == 0 {
                     leave(peer, &mut running).await?;
                     return Ok(finish_with(0, finish).await);
@@ -212,11 +214,9 @@ enum Event {
 
 /// The running command.
 struct Child {
-    group: Group,
-    /// `None` if the supervisor has died and no new one could start.
-    supervisor: Option<Supervisor>,
+    tree: Tree,
     signals: Signals,
-    /// Whether the stop signal was sent. The command's exit then counts only when its whole group has exited.
+    /// Whether the stop signal was sent. The command's exit then counts only when all its descendants have ended.
     is_stopping: bool,
 }
 
@@ -228,30 +228,15 @@ impl Child {
         state_dir: Option<&StateDir>,
     ) -> std::io::Result<Self> {
         let lock = match state_dir {
-            Some(state_dir) => Some(state_dir.start_command().await?),
+            Some(state_dir) => state_dir.start_command().await?,
             None => None,
         };
-        let mut group = Group::spawn(launcher.command()?, kill_mode, lock.as_ref().map(AsFd::as_fd))?;
-        group.progress_from(Progress::Starting).await;
-        let supervised = async {
-            if let Some(state_dir) = state_dir {
-                state_dir.set_command_group(group.id().as_raw_nonzero().get().unsigned_abs()).await?;
-            }
-            supervise(&group).await
-        };
-        match supervised.await {
-            Ok(supervisor) => {
-                group.signal(Signal::CONT);
-                Ok(Child { group, supervisor: Some(supervisor), signals, is_stopping: false })
-            }
-            Err(error) => {
-                group.kill().await;
-                Err(error)
-            }
-        }
+        let tree = Tree::prepare("peer-supervisor", launcher, kill_mode, lock).await?;
+        tree.run(Vec::new());
+        Ok(Child { tree, signals, is_stopping: false })
     }
 
-    /// Waits for the next event. Meanwhile forwards other signals, and replaces a supervisor that dies.
+    /// Waits for the next event. Meanwhile forwards other signals.
     async fn next(&mut self) -> Event {
         loop {
             tokio::select! {
@@ -263,22 +248,21 @@ impl Child {
                         if signal == Signal::HUP {
                             reload();
                         }
-                        self.group.forward(signal);
+                        self.tree.forward(signal);
                     }
                     Request::Suspend => {
-                        self.group.signal(Signal::STOP);
+                        self.tree.pause();
                         suspend();
-                        self.group.signal(Signal::CONT);
+                        self.tree.resume();
                     }
                 },
-                status = self.group.exited(self.is_stopping) => return Event::Exited(status),
-                Some(_) = async { Some(self.supervisor.as_mut()?.ended().await) } => {
-                    let replacement = supervise(&self.group).await;
-                    match &replacement {
-                        Ok(_) => tracing::warn!("the command's supervisor died; started a new one"),
-                        Err(error) => tracing::warn!("the command's supervisor died; cannot start a new one: {error}"),
-                    }
-                    self.supervisor = replacement.ok();
+                outcome = self.tree.outcome(self.is_stopping) => {
+                    let Outcome::Exited(status) = outcome else {
+                        // A new supervisor could not become the command's parent.
+                        print_line("peer: killing the command, because its supervisor has died");
+                        return Event::Exited(KILLED);
+                    };
+                    return Event::Exited(status);
                 }
             }
         }
@@ -296,32 +280,16 @@ impl Child {
         }
     }
 
-    /// Sends `signal`, and kills what is left of the group after `time_max`. Returns the peer's exit status.
+    /// Sends `signal`, and kills what is left after `time_max`. Returns the peer's exit status.
     async fn stop(mut self, signal: Signal, time_max: Duration) -> u8 {
         self.is_stopping = true;
-        self.group.request_stop(signal);
+        self.tree.request_stop(signal);
         if self.wait_during(sleep(time_max)).await {
-            let running = self.group.describe_running();
+            let running = self.tree.describe_running();
             print_line(&format!("peer: killing {running}, which did not exit within {time_max:?}"));
         }
-        let status = self.kill().await;
+        let status = self.tree.kill().await;
         // A command without a handler for the signal has also stopped as it was asked to.
         if i32::from(status) == 128 + signal.as_raw() { 0 } else { status }
     }
-
-    /// Kills what is left of the command's group, and returns the command's status.
-    async fn kill(self) -> u8 {
-        let status = self.group.kill().await;
-        if let Some(supervisor) = self.supervisor {
-            supervisor.release();
-        }
-        status
-    }
-}
-
-/// Starts a supervisor that kills `group` when this process dies.
-async fn supervise(group: &Group) -> std::io::Result<Supervisor> {
-    let supervisor = Supervisor::start("peer-supervisor").await?;
-    supervisor.watch(group.id(), Duration::MAX)?;
-    Ok(supervisor)
 }
