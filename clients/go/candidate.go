@@ -63,7 +63,8 @@ type candidate struct {
 	// path is that of the candidate's other requests.
 	path     string
 	deadline deadline
-	// alive ends with the candidate. working also ends when the caller stops, while the renewals continue.
+	// alive ends with the candidate, and every wait of the candidate ends with it. working also ends when the caller
+	// stops. The renewals then continue until every function has returned.
 	alive, working context.Context
 	end            func(cause error)
 	// tasks has each shard whose end run has not processed yet.
@@ -80,6 +81,7 @@ func (c *candidate) run(ctx context.Context, path string) error {
 	defer c.end(nil)
 	c.deadline = deadline{clock: systemClock, expire: func() { c.end(errExpired) }}
 	c.tasks, c.rerunAt, c.finished = map[int]*task{}, map[int]time.Time{}, make(chan *task)
+	defer context.AfterFunc(working, c.endIfStopped)()
 
 	// The stream outlasts the work, because the peer counts a stream that closes before the withdrawal as a failure.
 	stream, closeStream := context.WithCancel(context.WithoutCancel(ctx))
@@ -93,7 +95,7 @@ func (c *candidate) run(ctx context.Context, path string) error {
 		c.end(c.read(stream, path, lines))
 	}()
 
-	c.serve(ctx, lines)
+	c.serve(lines)
 	for len(c.tasks) > 0 {
 		delete(c.tasks, (<-c.finished).shard)
 	}
@@ -103,6 +105,14 @@ func (c *candidate) run(ctx context.Context, path string) error {
 		_ = c.client.call(withdrawal, "DELETE", c.path, nil, nil) // The candidate may have ended already.
 	}
 	return context.Cause(alive)
+}
+
+// endIfStopped ends the candidate if the work has ended and every function has returned. It runs outside the goroutine
+// of run, which may be waiting for the peer.
+func (c *candidate) endIfStopped() {
+	if c.working.Err() != nil && c.deadline.isUnused() {
+		c.end(context.Cause(c.working))
+	}
 }
 
 // read passes the stream's lines on, and returns why it has ended.
@@ -139,16 +149,14 @@ func (c *candidate) pass(decoder *json.Decoder, silence *time.Timer, lines chan<
 	}
 }
 
-// serve returns when the candidate has ended, or when the caller has stopped and every function has returned.
-func (c *candidate) serve(ctx context.Context, lines <-chan line) {
-	for stop := ctx.Done(); c.alive.Err() == nil && (ctx.Err() == nil || len(c.tasks) > 0); {
+// serve returns when the candidate has ended.
+func (c *candidate) serve(lines <-chan line) {
+	for c.alive.Err() == nil {
 		select {
 		case next := <-lines:
 			c.handle(next)
 		case first := <-c.finished:
 			c.releaseFinished(first)
-		case <-stop:
-			stop = nil
 		case <-c.alive.Done():
 		}
 	}
@@ -178,21 +186,16 @@ func (c *candidate) handle(next line) {
 
 // renew extends the deadline. After a failed request, the work continues until the previous deadline.
 func (c *candidate) renew() {
-	// A caller that stops need not wait for a peer that hangs, unless work depends on the answer.
-	ctx := c.alive
-	if len(c.tasks) == 0 {
-		ctx = c.working
-	}
 	asked := c.deadline.clock()
 	var answer struct {
 		Milliseconds int64 `json:"valid_ms"`
 	}
-	switch err := c.client.call(ctx, "POST", c.path+"/renew", nil, &answer); {
+	switch err := c.client.call(c.alive, "POST", c.path+"/renew", nil, &answer); {
 	case err == nil:
 		c.deadline.extend(asked, time.Duration(answer.Milliseconds)*time.Millisecond)
 	case hasStatus(err, http.StatusNotFound) || isPermanent(err):
 		c.end(fmt.Errorf("%w: %w", ErrLost, err))
-	case ctx.Err() == nil:
+	case c.alive.Err() == nil:
 		c.logger.Warn("coterie: a renewal has failed", "error", err)
 	}
 }
@@ -206,6 +209,7 @@ func (c *candidate) start(token uint64, shard int) {
 		defer func() {
 			cancel(ErrReleased)
 			c.deadline.addRunning(-1)
+			c.endIfStopped()
 			c.finished <- current
 		}()
 		sleep(ctx, time.Until(notBefore))

@@ -65,6 +65,13 @@ func (d *deadline) addRunning(change int) {
 	d.watch()
 }
 
+// isUnused reports whether no function depends on the deadline.
+func (d *deadline) isUnused() bool {
+	d.mutex.Lock()
+	defer d.mutex.Unlock()
+	return d.running == 0
+}
+
 // watch calls expire if that is due, and otherwise schedules its next run.
 func (d *deadline) watch() {
 	d.mutex.Lock()
