@@ -1,7 +1,7 @@
-"""Records the store archives of a release: `python3 released/record_stores.py PROGRAM DIRECTORY`.
+"""Records the store archives of a release: `python3 released/record_stores.py PROGRAM DIRECTORY [NAME...]`.
 
-PROGRAM is the `coterie` program of that release. The script never overwrites an archive, because the stores of a
-released commit are not regenerated.
+PROGRAM is the `coterie` program of that release. Without a NAME, the script records every archive. It never overwrites
+one, because the stores of a released commit are not regenerated.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import functools
 import json
+import resource
 import shutil
 import signal
 import subprocess
@@ -46,6 +47,13 @@ SERVICES_VERSION = 4
 RECORDS_VERSION = 5
 HISTORY_VERSION = 6
 OPERATORS_VERSION = 7
+LATEST_VERSION = 8
+# A seed also takes a snapshot after 8 MiB of entries, which are about 525 changes of tags of this size.
+LARGE_TAG_BYTES = 16_000
+LARGE_ENTRIES_FOR_SNAPSHOT = 560
+# Every HTTP port gets this token, from the file `http.secret`.
+HTTP_TOKEN = "the-secret-of-the-recorder"
+AUTHORIZATION = {"Authorization": f"Bearer {HTTP_TOKEN}"}
 OWNERS = "/v1/shard-groups/jobs/owners"
 # This scope has every kind of rule.
 SCOPE = (
@@ -67,7 +75,8 @@ def wait_until(what: str, condition: Callable[[], object]) -> None:
 
 def get(url: str, *without: str) -> Any:
     """Returns a JSON answer without the named keys, at any depth."""
-    with urllib.request.urlopen(url, timeout=DEADLINE_SECONDS) as response:
+    request = urllib.request.Request(url, headers=AUTHORIZATION)
+    with urllib.request.urlopen(request, timeout=DEADLINE_SECONDS) as response:
         return json.load(response, object_hook=lambda fields: {k: v for k, v in fields.items() if k not in without})
 
 
@@ -76,7 +85,7 @@ def without_text(fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def put(url: str, body: object = None) -> None:
-    request = urllib.request.Request(url, json.dumps(body or {}).encode(), method="PUT")
+    request = urllib.request.Request(url, json.dumps(body or {}).encode(), AUTHORIZATION, method="PUT")
     urllib.request.urlopen(request, timeout=DEADLINE_SECONDS).close()
 
 
@@ -90,6 +99,10 @@ class Cluster:
         self.seeds = SEED_PORTS[-seeds:]
         # Answers for `expected.json` that only some archives have.
         self.answers: dict[str, Any] = {}
+        # What happens after the cluster's answers are written down, and before it is killed.
+        self.last_step: Callable[[], None] = lambda: None
+        (directory / "http.secret").touch(0o600)
+        (directory / "http.secret").write_text(HTTP_TOKEN)
         self.list = directory / "config.csv"
         self.list.write_text("".join(f"{IP},{port}\n" for port in self.seeds))
 
@@ -101,6 +114,8 @@ class Cluster:
 
     def start(self, role: str, port: int, *arguments: str) -> None:
         command = [str(self.program), role, IP, str(port), "--log-file", "none", "--failure-timeout", "4s", *arguments]
+        if "--http" in arguments:
+            command += ["--http-token", "http.secret"]
         self.processes[port] = subprocess.Popen(
             command, cwd=self.directory, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL
         )
@@ -115,6 +130,26 @@ class Cluster:
         for port in ports:
             self.processes[port].terminate()
             self.processes[port].wait(DEADLINE_SECONDS)
+
+    def kill(self, *ports: int) -> None:
+        for port in ports:
+            self.processes[port].kill()
+            self.processes[port].wait()
+
+    def restart_seeds(self, *arguments: str) -> None:
+        for port in list(self.seeds):
+            self.stop(port)
+            self.start_seed(port, *arguments)
+            self.wait_for_voters()
+
+    def move_leader_to_the_end(self) -> None:
+        leader = self.get("/v1/seeds")["leader"]
+        self.seeds.sort(key=lambda port: f"{IP}:{port}" == leader)
+
+    def have_applied_the_same_log(self) -> bool:
+        running = [f"{IP}:{port}" for port in self.seeds if self.processes[port].poll() is None]
+        statuses = [it.get("status") for it in self.get("/v1/seeds")["seeds"] if it["seed"] in running]
+        return all(statuses) and len({status["applied"] for status in statuses}) == 1
 
     def wait_for_event(self, kind: str) -> None:
         """Waits until the history has an event or a cause of this kind."""
@@ -164,14 +199,14 @@ class Cluster:
             wait_until("the instances", lambda: len(self.get("/v1/services/web")["instances"]) == 3)
             self.run("drain", f"{IP}:{PEER_PORTS[-1]}")
 
-    def keep_one_seed(self) -> None:
+    def keep_one_seed(self, *options: str) -> None:
         """A single voter can be started again without the other seeds."""
         while len(self.seeds) > 1:
             # Removing the leader would start an election in the middle of the next removal.
             leader = self.get("/v1/seeds")["leader"]
             port = next(port for port in self.seeds if f"{IP}:{port}" != leader)
             self.seeds.remove(port)
-            self.run("seed-remove", f"{IP}:{port}", "--seed", f"{IP}:{self.seeds[-1]}")
+            self.run("seed-remove", f"{IP}:{port}", "--seed", f"{IP}:{self.seeds[-1]}", *options)
             self.processes[port].wait(DEADLINE_SECONDS)
             wait_until("the new voters", lambda: len(self.get("/v1/seeds")["seeds"]) == len(self.seeds))
         lines = self.list.read_text().splitlines(keepends=True)
@@ -189,10 +224,7 @@ class Cluster:
         version = self.version()
         if version >= RECORDS_VERSION:
             wait_until("an owner of each shard", self.shards_are_settled)
-        wait_until(
-            "all seeds to have applied the same log",
-            lambda: len({seed["status"]["applied"] for seed in self.get("/v1/seeds")["seeds"]}) == 1,
-        )
+        wait_until("the running seeds to have applied the same log", self.have_applied_the_same_log)
         history = {path: self.get(path) for path in ("/v1/ended", "/v1/epochs", "/v1/deaths")}
         for death in history["/v1/deaths"][:20]:
             path = f"/v1/deaths/{death['incarnation']}"
@@ -211,10 +243,11 @@ class Cluster:
             "history": history,
             **self.answers,
         }
+        self.last_step()
         self.kill_all()
         (self.directory / "expected.json").write_text(json.dumps(expected, indent=1))
         names = ["config.csv", "expected.json", "cluster.backup", *(f"data/seed_{IP}_{port}" for port in self.seeds)]
-        patterns = ("*.key", "*.token", "registrations.json", "services")
+        patterns = ("*.key", "*.token", "registrations.json", "services", "state", "checkpoint*")
         names += [path.name for pattern in patterns for path in self.directory.glob(pattern)]
         with tarfile.open(target, "x:gz") as archive:
             for name in names:
@@ -491,6 +524,134 @@ def record_snapshot(cluster: Cluster) -> None:
     cluster.wait_for_members(2)
 
 
+def record_kept_tokens(cluster: Cluster) -> None:
+    """Each seed signs a token. Two seeds are then removed, and their tokens stay valid."""
+    record_secure(cluster)
+    cluster.answers["kept_tokens"] = [f"kept-{port}.token" for port in cluster.seeds]
+    for port, file in zip(cluster.seeds, cluster.answers["kept_tokens"], strict=True):
+        cluster.run("token", "--key-file", f"seed_{IP}_{port}.key", "--for", "200years", "--uses", "9", "--to", file)
+    cluster.keep_one_seed("--keep-tokens")
+
+
+def record_state(cluster: Cluster) -> None:
+    """A peer fills its state directory, and its `--on-death` handles the first of two deaths."""
+    seed, (port, *others) = cluster.seeds[0], PEER_PORTS[:4]
+    http = f"{IP}:{port + HTTP_PORT_OFFSET}"
+    cluster.run("keygen")
+    cluster.run("token", "--key-file", f"seed_{IP}_{seed}.key", "--for", "200years", "--reusable", "--to", "join.token")
+    cluster.start_seed(seed, "--lease", "5s")
+    shared = ["--messages", "0", "--token-file", "join.token"]
+    for other in others:
+        cluster.start("peer", other, *shared, "--service", f"web:{other}", "--shard-group", "jobs:6")
+    hook = ["--on-death", "test ! -e blocked", "--on-death-file", "checkpoint"]
+    own = [*shared, *hook, "--state-dir", "state", "--http", http, "--tag", "name=keeper"]
+    cluster.start("peer", port, *own)
+    cluster.wait_for_members(4)
+    wait_until("the first save", (cluster.directory / "state/view.bin").exists)
+    # The restart leaves a proved exit in the seed's history.
+    cluster.kill(port)
+    cluster.start("peer", port, *own)
+    cluster.wait_for_event("member_exit_proved")
+    wait_until("the restarted peer", lambda: get(f"http://{http}/v1/members"))
+    url = f"http://{http}/v1/registrations"
+    put(f"{url}/shop-1", {"service": "shop", "port": 8001, "tags": ["größe"], "metadata": {"version": "2"}})
+    put(f"{url}/shop-2", {"service": "shop", "port": 8002, "weight": 5})
+    put(f"{url}/shop-2/drain?reason=new+disk")
+    put(f"http://{http}/v1/drain?persist=true&resign=true&reason=reboot")
+
+    def has_checkpoint_at_last_death() -> bool:
+        epoch = max(death["epoch"] for death in cluster.get("/v1/deaths"))
+        return bool(int((cluster.directory / "checkpoint").read_text().split()[1]) >= epoch)
+
+    cluster.kill(others[0])
+    cluster.wait_for_members(3)
+    wait_until("the checkpoint", has_checkpoint_at_last_death)
+    (cluster.directory / "blocked").touch()
+    cluster.kill(others[1])
+    cluster.wait_for_members(2)
+    view = cluster.directory / "state/view.bin"
+    earlier = view.read_bytes()
+    wait_until("the next save", lambda: view.read_bytes() != earlier)
+    cluster.answers |= {
+        "peer": f"{IP}:{port}",
+        "registrations": get(url, "output"),
+        "saved": {path: get(f"http://{http}{path}") for path in ("/v1/members", "/v1/services/web")},
+        "handled_death": f"{IP}:{others[0]}",
+        "missed_death": f"{IP}:{others[1]}",
+    }
+
+
+def write_large_entries(cluster: Cluster, count: int) -> None:
+    with coterie.join(f"{IP}:0", seeds=cluster.list, timeout=DEADLINE_SECONDS) as member:
+        for number in range(count):
+            member.set_tags({"text": str(number).ljust(LARGE_TAG_BYTES, ".")}, DEADLINE_SECONDS)
+    cluster.wait_for_members(3)
+
+
+def start_below_the_latest_version(cluster: Cluster) -> None:
+    """The cluster runs under the rules of its first version with shard groups, and can be upgraded."""
+    for port in cluster.seeds:
+        cluster.start_seed(port, "--max-cluster-version", str(RECORDS_VERSION))
+    cluster.add_history()
+    cluster.restart_seeds()
+    cluster.move_leader_to_the_end()
+
+
+def upgrade_without(cluster: Cluster, ports: list[int]) -> None:
+    """Requests an upgrade, whose entry these seeds cannot store. They answer until that write ends them."""
+    wait_until("the running seeds to have applied the same log", cluster.have_applied_the_same_log)
+    # A seed saves what it knows of the others once a second.
+    time.sleep(3)
+    for port in ports:
+        resource.prlimit(cluster.processes[port].pid, resource.RLIMIT_FSIZE, (0, 0))
+    # Without a quorum, the command waits for a commit that never comes.
+    command = [str(cluster.program), "upgrade", "--seed", f"{IP}:{cluster.seeds[-1]}"]
+    cluster.processes[0] = subprocess.Popen(command, cwd=cluster.directory)
+    for port in ports:
+        cluster.processes[port].wait(DEADLINE_SECONDS)
+
+
+def append_without_quorum(cluster: Cluster) -> None:
+    """Kills the followers. Two peers then leave, and the leader appends their requests until it notices its loss."""
+    cluster.kill(*cluster.seeds[:2])
+    cluster.stop(*PEER_PORTS[2:4])
+
+
+def record_missed_upgrade(cluster: Cluster) -> None:
+    """The first seed has a snapshot from before an upgrade, and lacks that entry. The others have one from after it.
+
+    The last seed leads, and has an uncommitted tail.
+    """
+    start_below_the_latest_version(cluster)
+    write_large_entries(cluster, LARGE_ENTRIES_FOR_SNAPSHOT)
+    upgrade_without(cluster, cluster.seeds[:1])
+    wait_until("the upgrade", lambda: cluster.version() == LATEST_VERSION)
+    write_large_entries(cluster, LARGE_ENTRIES_FOR_SNAPSHOT)
+    cluster.last_step = lambda: append_without_quorum(cluster)
+
+
+def record_uncommitted_upgrade(cluster: Cluster) -> None:
+    """The seeds have different snapshots. The last one leads, and its uncommitted tail is an upgrade."""
+    start_below_the_latest_version(cluster)
+    write_large_entries(cluster, LARGE_ENTRIES_FOR_SNAPSHOT - 60)
+    # This seed applies the following entries in batches, so it takes its snapshot at another index.
+    cluster.stop(cluster.seeds[0])
+    write_large_entries(cluster, 120)
+    cluster.start_seed(cluster.seeds[0])
+    cluster.wait_for_voters()
+    cluster.last_step = lambda: upgrade_without(cluster, cluster.seeds[:2])
+
+
+def record_bundles(program: Path, target: Path) -> None:
+    """Packs the bundles of `coterie init`. Their tokens last for months, so the command's clock is set far ahead."""
+    seeds = [f"127.0.77.{number}={zone}" for number, zone in enumerate("abc", 1)]
+    with tempfile.TemporaryDirectory() as directory:
+        command = ["faketime", "-f", "+200y", str(program), "init", *seeds, "--operator", "alice"]
+        subprocess.run(command, cwd=directory, check=True)
+        with tarfile.open(target, "x:gz") as archive:
+            archive.add(Path(directory, "cluster"), "cluster")
+
+
 @contextlib.contextmanager
 def temporary_cluster(program: Path, seeds: int) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory() as directory:
@@ -502,28 +663,37 @@ def temporary_cluster(program: Path, seeds: int) -> Iterator[Cluster]:
 
 
 def main() -> None:
-    if len(sys.argv) != 3:
+    if len(sys.argv) < 3:
         sys.exit(__doc__)
-    program, output = (Path(argument).resolve() for argument in sys.argv[1:])
+    program, output = (Path(argument).resolve() for argument in sys.argv[1:3])
+    versions = range(2, LATEST_VERSION + 1)
     archives: list[tuple[str, int, Callable[[Cluster], None]]] = [
         ("open", 3, record_open),
         ("secure", 3, record_secure),
-        *((f"version-{version}", 1, functools.partial(record_version, version=version)) for version in range(2, 8)),
+        *((f"version-{version}", 1, functools.partial(record_version, version=version)) for version in versions),
         ("registrations", 1, record_registrations),
         ("registrations-2", 1, record_second_format),
         ("registrations-3", 1, record_third_format),
         ("history", 3, record_history),
         ("outages", 3, record_outages),
         ("snapshot", 3, record_snapshot),
+        ("kept-tokens", 3, record_kept_tokens),
+        ("state", 1, record_state),
+        ("missed-upgrade", 3, record_missed_upgrade),
+        ("uncommitted-upgrade", 3, record_uncommitted_upgrade),
     ]
-    for name, seeds, record in archives:
+    clusters = {name: (seeds, record) for name, seeds, record in archives}
+    for name in sys.argv[3:] or [*clusters, "bundles"]:
         target = output / f"{name}.tar.gz"
         if target.exists():
             print(f"{target} exists and is left as it is")
-            continue
-        with temporary_cluster(program, seeds) as cluster:
-            record(cluster)
-            cluster.archive(target)
+        elif name == "bundles":
+            record_bundles(program, target)
+        else:
+            seeds, record = clusters[name]
+            with temporary_cluster(program, seeds) as cluster:
+                record(cluster)
+                cluster.archive(target)
 
 
 if __name__ == "__main__":

@@ -2,5 +2,7 @@
 
 mod extension;
 mod migration;
+mod node_files;
 mod registrations;
 mod stores;
+mod together;

@@ -47,21 +47,23 @@ fn postpone_expiries(value: &mut Value) {
 
 #[test]
 fn released_registrations_file_loads_completely() {
-    for release in ["fcc609fa", "f8074e71", "e5bb60ff"] {
+    for release in ["fcc609fa", "f8074e71", "e5bb60ff", "64252871"] {
         assert_file_loads(Stored::unpack(release, "registrations"), 1);
     }
 }
 
 #[test]
 fn released_registrations_file_of_format_2_loads_completely() {
-    for release in ["f8074e71", "e5bb60ff"] {
+    for release in ["f8074e71", "e5bb60ff", "64252871"] {
         assert_file_loads(Stored::unpack(release, "registrations-2"), 2);
     }
 }
 
 #[test]
 fn released_registrations_file_of_format_3_loads_completely() {
-    assert_file_loads(Stored::unpack("e5bb60ff", "registrations-3"), 3);
+    for release in ["e5bb60ff", "64252871"] {
+        assert_file_loads(Stored::unpack(release, "registrations-3"), 3);
+    }
 }
 
 fn assert_file_loads(Stored { directory, expected }: Stored, format: u8) {

@@ -1,22 +1,29 @@
 //! The current program opens data directories and backups that the releases wrote, without losing data.
 //!
 //! Each archive holds the files of a cluster and `expected.json`, the answers of the release just before it was killed. A
-//! seed keeps its stored address as its name and listens on a free port, so seeds cannot reach each other here.
+//! seed keeps its stored address as its name and listens on a free port, so seeds cannot reach each other here. `together`
+//! starts them at their stored addresses.
 
+use std::io::Write;
 use std::net::SocketAddr;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use coterie_common::Address;
+use coterie_common::net::platform::private_file;
 use coterie_common::net::ports;
 use coterie_local_cluster::{NodeProcess, Tail};
 use coterie_seed::raft::Store;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::common::http::get;
+use crate::common::http::http_request;
 use crate::common::manifest;
 use crate::common::{DEADLINE, became_true, command, unique_ip, wait_until};
+
+/// The token of every HTTP port, and the option that names its file in an unpacked archive.
+const HTTP_TOKEN: &str = "the-secret-of-the-guard";
+pub(super) const HTTP_TOKEN_OPTION: &str = "--http-token=http.secret";
 
 /// An unpacked archive.
 pub(super) struct Stored {
@@ -25,11 +32,26 @@ pub(super) struct Stored {
 }
 
 /// A running seed on a stored data directory.
-struct Seed {
+pub(super) struct Seed {
     process: NodeProcess,
     address: Address,
-    http: SocketAddr,
+    pub(super) http: SocketAddr,
     log: Tail,
+}
+
+/// Sends a GET request with the token.
+pub(super) fn get(node: SocketAddr, path: &str) -> (u16, String, String) {
+    http_request(node, &format!("GET {path} HTTP/1.1\r\nAuthorization: Bearer {HTTP_TOKEN}"), "")
+}
+
+/// Unpacks an archive, and adds the file of the HTTP token.
+pub(super) fn extract(release: &str, name: &str) -> TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    let archive = manifest::path(&format!("{release}/stores/{name}.tar.gz"));
+    let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(directory.path()).status();
+    assert!(tar.unwrap().success());
+    private_file(&directory.path().join("http.secret")).unwrap().write_all(HTTP_TOKEN.as_bytes()).unwrap();
+    directory
 }
 
 /// Returns the first answer other than 503, which must be a success. A seed's HTTP server has a low priority, so on a busy
@@ -59,17 +81,20 @@ pub(super) fn includes(actual: &Value, expected: &Value) -> bool {
 
 impl Stored {
     pub(super) fn unpack(release: &str, name: &str) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let archive = manifest::path(&format!("{release}/stores/{name}.tar.gz"));
-        let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(directory.path()).status();
-        assert!(tar.unwrap().success());
+        let directory = extract(release, name);
         let expected = std::fs::read(directory.path().join("expected.json")).unwrap();
         Stored { directory, expected: serde_json::from_slice(&expected).unwrap() }
     }
 
     /// Unpacks the archive of each cluster version from 2 on, as each release wrote it.
     fn of_each_version() -> impl Iterator<Item = Self> {
-        let releases = [("5f91e979", 2..=4), ("fcc609fa", 2..=5), ("f8074e71", 2..=6), ("e5bb60ff", 2..=7)];
+        let releases = [
+            ("5f91e979", 2..=4),
+            ("fcc609fa", 2..=5),
+            ("f8074e71", 2..=6),
+            ("e5bb60ff", 2..=7),
+            ("64252871", 2..=8),
+        ];
         releases.into_iter().flat_map(|(release, versions)| {
             versions.map(move |version| {
                 let stored = Stored::unpack(release, &format!("version-{version}"));
@@ -79,7 +104,7 @@ impl Stored {
         })
     }
 
-    fn run(&self, arguments: &[&str]) -> Output {
+    pub(super) fn run(&self, arguments: &[&str]) -> Output {
         command().args(arguments).current_dir(self.directory.path()).output().unwrap()
     }
 
@@ -89,24 +114,34 @@ impl Stored {
         assert!(includes(&found, expected), "{arguments:?} gives {output:?}, and gave {expected}");
     }
 
-    fn seeds(&self) -> Vec<&str> {
+    pub(super) fn seeds(&self) -> Vec<&str> {
         self.expected["seeds"].as_array().unwrap().iter().map(|seed| seed.as_str().unwrap()).collect()
     }
 
-    /// Starts a seed with the default names of its seed list, data directory and key file.
+    /// Opens the store of a seed that does not run.
+    pub(super) fn store_of(&self, name: &str) -> Store {
+        Store::open(&self.directory.path().join(format!("data/seed_{}", name.replace(':', "_")))).unwrap()
+    }
+
+    /// Starts a seed on a free port.
     fn start(&self, name: &str, arguments: &[&str]) -> Seed {
-        let [address, http] = ports::free(unique_ip(), 2).unwrap()[..] else { unreachable!("two ports") };
-        let log = self.directory.path().join(format!("{}.log", address.port()));
+        self.start_at(ports::free(unique_ip(), 1).unwrap()[0], name, arguments)
+    }
+
+    /// Starts a seed with the default names of its seed list, data directory and key file.
+    pub(super) fn start_at(&self, address: Address, name: &str, arguments: &[&str]) -> Seed {
+        let http = ports::free(unique_ip(), 1).unwrap()[0];
+        let log = self.directory.path().join(format!("{}-{}.log", http.ip(), http.port()));
         let mut command = command();
         command.args(["seed", name, "--listen", &address.to_string(), "--http", &http.to_string()]);
-        command.arg("--log-file").arg(&log).args(arguments);
+        command.arg(HTTP_TOKEN_OPTION).arg("--log-file").arg(&log).args(arguments);
         command.current_dir(self.directory.path()).stdout(Stdio::null());
         let process = NodeProcess::spawn(&mut command).unwrap();
         Seed { process, address, http: http.socket(), log: Tail::from_start(&log) }
     }
 
     /// Checks the members, the ended members, the epochs, the evidence of deaths and the events.
-    fn assert_history(&self, seed: &mut Seed) {
+    pub(super) fn assert_history(&self, seed: &mut Seed) {
         wait_until("the seed to open its store", || {
             assert!(seed.process.is_alive(), "the seed has exited; its stderr has the reason");
             seed.log.events().iter().any(|event| event.event == "LEADER")
@@ -200,13 +235,7 @@ impl Stored {
         }
         let is_stored = |token: &&str| self.directory.path().join(token).exists();
         for token in ["join.token"].into_iter().chain(Some("reusable.token").filter(is_stored)) {
-            let (_peer, address, _) = self.join(seed, token, &[]);
-            wait_until(&format!("a join with {token}"), || {
-                let events = seed.log.events();
-                events
-                    .iter()
-                    .any(|event| event.event == "REGISTERED" && event.get("peer") == address.to_string())
-            });
+            self.assert_admits(seed, token);
         }
         if self.expected.get("inspected").is_some() {
             self.assert_restricted_tokens(seed);
@@ -214,6 +243,14 @@ impl Stored {
         if is_stored(&"alice.token") {
             self.assert_operator_tokens(seed);
         }
+    }
+
+    fn assert_admits(&self, seed: &mut Seed, token: &str) {
+        let (_peer, address, _) = self.join(seed, token, &[]);
+        wait_until(&format!("a join with {token}"), || {
+            let events = seed.log.events();
+            events.iter().any(|event| event.event == "REGISTERED" && event.get("peer") == address.to_string())
+        });
     }
 
     /// Checks that only the valid token with `--backup` can save a backup.
@@ -314,8 +351,7 @@ fn released_store_keeps_leases_and_revocations() {
         stored.assert_tokens(&mut seed);
         // No answer shows the stored lease, which the seeds wait out after a restart.
         drop(seed);
-        let data = format!("data/seed_{}", stored.seeds()[2].replace(':', "_"));
-        let registry = Store::open(&stored.directory.path().join(data)).unwrap().snapshot().unwrap().unwrap();
+        let registry = stored.store_of(stored.seeds()[2]).snapshot().unwrap().unwrap();
         assert_eq!(registry.lease(), Duration::from_millis(500));
     });
 }
@@ -354,8 +390,19 @@ fn released_stores_keep_their_version_services_and_leaders() {
 }
 
 #[test]
+fn released_store_keeps_the_tokens_of_removed_seeds() {
+    let stored = Stored::unpack("64252871", "kept-tokens");
+    let mut seed = stored.start_only_voter();
+    let tokens = stored.expected["kept_tokens"].as_array().unwrap();
+    assert_eq!(tokens.len(), 3);
+    tokens.iter().for_each(|token| stored.assert_admits(&mut seed, token.as_str().unwrap()));
+}
+
+#[test]
 fn released_store_keeps_each_kind_of_event() {
-    for (release, name) in [("f8074e71", "history"), ("e5bb60ff", "history"), ("e5bb60ff", "outages")] {
+    let histories = ["f8074e71", "e5bb60ff", "64252871"].map(|release| (release, "history"));
+    let outages = ["e5bb60ff", "64252871"].map(|release| (release, "outages"));
+    for (release, name) in histories.into_iter().chain(outages) {
         let stored = Stored::unpack(release, name);
         assert!(stored.expected["events"]["events"][0].is_object());
         let mut seed = stored.start(stored.seeds()[0], &[]);

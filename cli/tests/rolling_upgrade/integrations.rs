@@ -3,25 +3,18 @@
 use std::net::UdpSocket;
 use std::path::Path;
 
-use coterie_common::net::platform::private_file;
 use serde_json::Value;
 
-use crate::Mixed;
 use crate::common::http::{get, http_address, http_request, json};
 use crate::common::{ClusterLogs, DEADLINE, wait_until, with_deadline};
-
-const HTTP_TOKEN: &str = "the-secret-of-the-agent";
+use crate::{HTTP_TOKEN, Mixed};
 
 /// The options of the *agent*: a peer that serves Consul's API and DNS.
-const AGENT_OPTIONS: [&str; 4] =
-    ["--consul=0", "--dns=0", "--http-token=agent.token", "--registrations-file=registrations.json"];
+const AGENT_OPTIONS: [&str; 3] = ["--consul=0", "--dns=0", "--registrations-file=registrations.json"];
 
 impl Mixed {
     /// Adds the agent with the old program, and registers a service with it.
     pub(crate) fn add_agent(&mut self) {
-        let file = self.cluster.path().join("agent.token");
-        private_file(&file).unwrap();
-        std::fs::write(file, HTTP_TOKEN).unwrap();
         let services = self.cluster.path().join("services");
         std::fs::create_dir(&services).unwrap();
         std::fs::write(services.join("mail.hcl"), "service {\n name = \"mail\"\n port = 25\n}").unwrap();

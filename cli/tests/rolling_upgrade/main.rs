@@ -7,7 +7,7 @@
 //! Two Python members then stay through the upgrade too. They need `python3` with `cryptography`.
 //! If the release has operators' tokens, an operator drains one peer before the upgrade, and ends that drain after it.
 //!
-//! The tests need the releases' `coterie` programs in variables such as `COTERIE_PROGRAM_E5BB60FF`.
+//! The tests need the releases' `coterie` programs in variables such as `COTERIE_PROGRAM_64252871`.
 //! `.ci/full upgrade` builds and tests the last release, and `.ci/search old_upgrades` the earlier ones.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
@@ -19,12 +19,14 @@ mod python;
 mod raft;
 
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use coterie::{LocalMember, Tags, View};
+use coterie_common::net::platform::private_file;
 use coterie_common::{Address, Version};
 use coterie_local_cluster::Layout;
 use coterie_test_support as common;
@@ -44,6 +46,10 @@ const ENTRIES_FOR_SNAPSHOT: u64 = 6_500;
 /// Long timeouts for loaded, unoptimized nodes, by the name of the option that all releases accept.
 const TIMEOUTS: [&str; 2] = ["--patience", "4s"];
 
+/// The token of the nodes' HTTP ports, and the option that names its file.
+const HTTP_TOKEN: &str = "the-secret-of-the-nodes";
+const HTTP_TOKEN_OPTION: &str = "--http-token=http.secret";
+
 /// The number of library members that change their tags without pause.
 const WRITERS: usize = 12;
 
@@ -61,6 +67,7 @@ const R5F91E979: Release = Release { commit: "5f91e979", version: Version::FOURT
 const FCC609FA: Release = Release { commit: "fcc609fa", version: Version::FIFTH };
 const F8074E71: Release = Release { commit: "f8074e71", version: Version::SIXTH };
 const E5BB60FF: Release = Release { commit: "e5bb60ff", version: Version::SEVENTH };
+const R64252871: Release = Release { commit: "64252871", version: Version::EIGHTH };
 
 /// The members of a view by address, each with its incarnation and tags.
 type Members = BTreeMap<String, (u64, Tags)>;
@@ -142,10 +149,15 @@ impl Mixed {
         };
         let group = format!("--shard-group=work:{SHARDS}");
         let records: &[&str] = if has_shards { &[&group, "--service=queue:5672,id=q,tag=blue"] } else { &[] };
+        let leases: &[&str] = if secure { &["--lease", "5s"] } else { &[] };
+        private_file(&directory.path().join("http.secret"))
+            .unwrap()
+            .write_all(HTTP_TOKEN.as_bytes())
+            .unwrap();
         let layout = Layout {
             ip: unique_ip(),
-            seed_args: node_args(if secure { &["--lease", "5s"] } else { &[] }),
-            peer_args: node_args(&[&["--messages", "0"], features, records].concat()),
+            seed_args: node_args(&[&[HTTP_TOKEN_OPTION], leases].concat()),
+            peer_args: node_args(&[&[HTTP_TOKEN_OPTION, "--messages", "0"], features, records].concat()),
             program: old.clone(),
             secure,
             ..Layout::for_current_exe(3, 3).unwrap()
@@ -536,4 +548,14 @@ fn insecure_cluster_of_e5bb60ff_upgrades_without_removals() {
 #[test]
 fn secure_cluster_with_leases_of_e5bb60ff_upgrades_without_removals() {
     upgrade_from(E5BB60FF, true);
+}
+
+#[test]
+fn insecure_cluster_of_64252871_upgrades_without_removals() {
+    upgrade_from(R64252871, false);
+}
+
+#[test]
+fn secure_cluster_with_leases_of_64252871_upgrades_without_removals() {
+    upgrade_from(R64252871, true);
 }

@@ -10,7 +10,7 @@ use coterie_local_cluster::Layout;
 use coterie_local_cluster::directory::stderr_path;
 
 use crate::common::{ClusterLogs, TestCluster, program, unique_ip, wait_until};
-use crate::{E5BB60FF, F8074E71, FCC609FA, Release, node_args, start_seed};
+use crate::{E5BB60FF, F8074E71, FCC609FA, R64252871, Release, node_args, start_seed};
 
 /// The modules of openraft that log votes, transfers and installed snapshots.
 const LOG_FILTER: &str = "warn,openraft=off,openraft::engine::engine_impl=info,openraft::core=info";
@@ -170,4 +170,14 @@ fn seeds_of_e5bb60ff_and_new_seeds_elect_each_other() {
 #[test]
 fn seeds_of_e5bb60ff_and_new_seeds_transfer_leadership_to_each_other() {
     transfer_leadership_to_each_other(E5BB60FF);
+}
+
+#[test]
+fn seeds_of_64252871_and_new_seeds_elect_each_other() {
+    elect_each_other(R64252871);
+}
+
+#[test]
+fn seeds_of_64252871_and_new_seeds_transfer_leadership_to_each_other() {
+    transfer_leadership_to_each_other(R64252871);
 }

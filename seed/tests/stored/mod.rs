@@ -6,6 +6,7 @@
 
 mod eighth_version;
 mod fifth_version;
+mod replay;
 mod seventh_version;
 mod sixth_version;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The releases whose lists apply together. Each lists what it added to the one before.
-pub const RELEASES: [&str; 5] = ["ca2e877", "5f91e979", "fcc609fa", "f8074e71", "e5bb60ff"];
+pub const RELEASES: [&str; 6] = ["ca2e877", "5f91e979", "fcc609fa", "f8074e71", "e5bb60ff", "64252871"];
 
 /// Returns the path of a file in `released`.
 pub fn path(file: &str) -> PathBuf {
