@@ -38,6 +38,8 @@ impl Mixed {
         let usual = layout.peer_args.clone();
         layout.peer_args.extend(AGENT_OPTIONS.map(String::from));
         layout.peer_args.extend(self.has_files.then(|| "--services-dir=services".to_owned()));
+        // A release before 0.6.0 broadcasts its stdin without this option, and rejects it.
+        layout.peer_args.extend((program == self.new).then(|| "--broadcast-stdin".to_owned()));
         layout.program = program.into();
         let result = start(self);
         self.cluster.cluster.layout.peer_args = usual;

@@ -157,7 +157,9 @@ impl Mixed {
         let layout = Layout {
             ip: unique_ip(),
             seed_args: node_args(&[&[HTTP_TOKEN_OPTION], leases].concat()),
-            peer_args: node_args(&[&[HTTP_TOKEN_OPTION, "--messages", "0"], features, records].concat()),
+            peer_args: node_args(
+                &[&[HTTP_TOKEN_OPTION, "--messages", "0", "--log-events", "all"], features, records].concat(),
+            ),
             program: old.clone(),
             secure,
             ..Layout::for_current_exe(3, 3).unwrap()

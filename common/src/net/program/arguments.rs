@@ -9,6 +9,7 @@ use std::ffi::{OsStr, OsString};
 use clap::error::ErrorKind;
 use clap::{Arg, Command, Parser};
 
+use super::switch;
 use super::variables::{list_items, trimmed};
 
 /// Pairs of a variable and a flag or variable that overrides it. Its own flag and conflicting flags do so too.
@@ -113,14 +114,8 @@ fn is_overridden(
 fn flag_for(option: &Arg, name: &OsStr, value: OsString) -> Result<Option<OsString>, clap::Error> {
     let mut flag = OsString::from(format!("--{}", option.get_long().unwrap_or_default()));
     if !option.get_action().takes_values() {
-        return match value.to_ascii_lowercase().to_str() {
-            Some("1" | "true" | "yes" | "on") => Ok(Some(flag)),
-            Some("0" | "false" | "no" | "off") => Ok(None),
-            Some(_) | None => {
-                let problem = format!("invalid value {value:?} for {}: use true or false", name.display());
-                Err(clap::Error::raw(ErrorKind::InvalidValue, problem))
-            }
-        };
+        let invalid = |problem| clap::Error::raw(ErrorKind::InvalidValue, problem);
+        return Ok(switch::parse(name, &value).map_err(invalid)?.then_some(flag));
     }
     let list = option.get_value_delimiter().zip(value.to_str());
     let value = list.map(|(separator, list)| tidy_list(list, separator).into()).unwrap_or(value);
