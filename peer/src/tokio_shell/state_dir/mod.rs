@@ -21,7 +21,9 @@ use coterie_common::health::warnings::{STATE_DIR_LOST, STATE_DIR_UNWRITABLE};
 use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::Failure;
 use coterie_common::net::options::HostPort;
-use coterie_common::net::platform::{create_private_directory, make_own_files_private, open_private};
+use coterie_common::net::platform::{
+    create_private_directory, make_own_files_private, open_private, remove_temporary_files,
+};
 use coterie_common::net::storage_watch::StorageWatch;
 use coterie_common::wire::message::{ExitReport, ExitStatement, Witness};
 use coterie_common::{Scope, Tags};
@@ -195,6 +197,7 @@ impl StateDir {
                     failure("another peer uses this directory; give each peer its own".to_owned())
                 });
             };
+            remove_temporary_files(&path, &OWN_FILES);
             // The lock must last until this process has ended, however the peer stops.
             std::mem::forget(file.try_clone()?);
             match name_lock(&file) {
