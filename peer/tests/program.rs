@@ -13,7 +13,7 @@ fn peer_exits_with_the_status_of_its_command() {
     let output = Command::new(env!("CARGO_BIN_EXE_peer"))
         .arg(free(Ipv4Addr::LOCALHOST.into(), 1).unwrap()[0].to_string())
         .args(["--seeds", &silent_seed.local_addr().unwrap().to_string()])
-        .args(["--log-file", "none", "--join-timeout", "30s", "--", "sh", "-c", "exit 9"])
+        .args(["--log-file=none", "--state-dir=none", "--join-timeout", "30s", "--", "sh", "-c", "exit 9"])
         .output()
         .unwrap();
     assert_eq!(output.status.code(), Some(9), "{output:?}");

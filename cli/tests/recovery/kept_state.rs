@@ -4,8 +4,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Output;
 
-use coterie_common::net::ports::free;
-use coterie_local_cluster::NodeProcess;
 use serde_json::json;
 
 use crate::common::http::{get, http_address, http_request};
@@ -81,16 +79,24 @@ fn registration_follows_the_peer_to_a_new_address() {
     register(http_address(&cluster, PEER), "a", &json!({"service": "web"}));
     crash_and_restart(&mut cluster);
     assert_eq!(get(http_address(&cluster, PEER), "/v1/registrations/a").0, 200);
-    cluster.kill(PEER);
 
-    let (port, http) = (cluster.address(PEER).port().to_string(), free(cluster.ip, 1).unwrap()[0]);
-    let options = ["--listen", &cluster.address(PEER).to_string(), "--http", &http.to_string()];
-    let mut peer = command();
-    peer.current_dir(cluster.path()).args(["peer", "localhost", &port, "--log-events=none"]).args(options);
-    let _peer = NodeProcess::spawn(&mut peer).unwrap();
-    wait_until("the server", || std::net::TcpStream::connect(http.socket()).is_ok());
-    wait_until("the registration", || get(http.socket(), "/v1/registrations/a").0 == 200);
-    assert!(!state_dir(&cluster).exists());
+    let former = cluster.path().join(format!("data/peer_192.0.2.7_{}", cluster.address(PEER).port()));
+    fs::rename(state_dir(&cluster), &former).unwrap();
+    crash_and_restart(&mut cluster);
+    assert_eq!(get(http_address(&cluster, PEER), "/v1/registrations/a").0, 200);
+    assert!(!former.exists());
+}
+
+#[test]
+fn drain_over_http_lasts_unless_the_request_declines_that() {
+    let mut cluster = TestCluster::form_with_long_timeouts(1, 1, &["--http=0", "--service=web:80"]);
+    for (query, lasts) in [("?persist=false", false), ("", true)] {
+        let answer =
+            http_request(http_address(&cluster, PEER), &format!("PUT /v1/drain{query} HTTP/1.1"), "");
+        assert_eq!(answer.0, 204, "{answer:?}");
+        crash_and_restart(&mut cluster);
+        assert_eq!(is_draining(&cluster), lasts);
+    }
 }
 
 #[test]

@@ -34,6 +34,7 @@ impl ToSchema for TagEditsJson {}
 pub(crate) struct DrainQuery {
     #[serde(default)]
     resign: bool,
+    persist: Option<bool>,
     #[serde(default)]
     reason: String,
 }
@@ -46,6 +47,7 @@ pub(crate) struct DrainQuery {
     put,
     path = "/v1/drain",
     params(("resign" = Option<bool>, Query, description = "If `true`, the peer also gives up its leaderships, and wins no others until the mode ends"),
+        ("persist" = Option<bool>, Query, description = "If `false`, the mode ends with the peer's process, as a script that stops the peer needs"),
         ("reason" = Option<String>, Query, description = "The reason that the commands and the page show. The first 80 bytes count")),
     responses((status = 204, description = "The peer is draining"), Problem)
 )]
@@ -54,14 +56,14 @@ pub(crate) async fn drain(
     requester: Requester,
     query: Result<Query<DrainQuery>, QueryRejection>,
 ) -> Result<StatusCode, Problem> {
-    let DrainQuery { resign, mut reason } = query?.0;
+    let DrainQuery { resign, persist, mut reason } = query?.0;
     reason.truncate(reason.floor_char_boundary(OPERATOR_REASON_BYTES_MAX));
     let requester = Requester(DrainCause::claim(&requester.0, &reason));
     // The drain continues if the client disconnects, so it must be saved then too.
     let task = tokio::spawn(async move {
         let committed = commit(&shared, MemberChange::Drain { resigns: resign }, requester).await;
         // Without a quorum, the peer keeps trying. If the seeds have refused the drain, the store forgets it again.
-        if let Some(store) = shared.node.registrations() {
+        if let Some(store) = shared.node.registrations().filter(|_| persist != Some(false)) {
             store.set_node_drain(Some(reason), resign).await?;
         }
         committed

@@ -27,15 +27,19 @@ pub fn open_private(path: &Path) -> io::Result<File> {
     options.read(true).write(true).create(true).truncate(false).open(path)
 }
 
-/// Takes a node's files in `directory` away from other users. Their names start with one of `prefixes`.
+/// Whether `name` is one of the node's `files`, or that of a file which the node keeps beside one of them.
+pub(super) fn is_own_name(name: &str, files: &[&str]) -> bool {
+    let is_own_suffix = |it: &str| ["", ".lock", ".new", ".time"].contains(&it) || it.starts_with(".edited-");
+    files.iter().filter_map(|file| name.strip_prefix(file)).any(is_own_suffix)
+}
+
+/// Takes a node's `files` in `directory` away from other users.
 ///
 /// The directory itself becomes private only if it has no other entry, because an operator may name one that other
 /// programs use too.
-pub fn make_own_files_private(directory: &Path, prefixes: &[&str]) {
+pub fn make_own_files_private(directory: &Path, files: &[&str]) {
     let Ok(entries) = fs::read_dir(directory) else { return };
-    let is_own = |entry: &fs::DirEntry| {
-        prefixes.iter().any(|prefix| entry.file_name().as_encoded_bytes().starts_with(prefix.as_bytes()))
-    };
+    let is_own = |entry: &fs::DirEntry| is_own_name(&entry.file_name().to_string_lossy(), files);
     let (own, foreign): (Vec<_>, Vec<_>) = entries.flatten().partition(is_own);
     own.iter().for_each(|entry| limit_mode(&entry.path(), PRIVATE_MODE));
     #[cfg(unix)]
@@ -104,7 +108,7 @@ mod tests {
     #[test]
     fn shared_directory_and_foreign_file_keep_their_modes() {
         for (before, names, after) in
-            [(0o755, &["own"][..], 0o700), (0o755, &["own", "hosts"], 0o755), (0o1777, &["own"], 0o1777)]
+            [(0o755, &["own"][..], 0o700), (0o755, &["own", "own.sh"], 0o755), (0o1777, &["own"], 0o1777)]
         {
             let directory = tempfile::tempdir().unwrap();
             set_mode(directory.path(), before);

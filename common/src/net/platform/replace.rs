@@ -67,8 +67,8 @@ pub fn open_replacement(target: &Path, readers: Readers) -> io::Result<AtomicWri
     Ok(file)
 }
 
-/// Removes the temporary files that killed writers have left in `directory`, for the files whose names begin with one of
-/// `own`. The caller must hold the directory's lock.
+/// Removes the temporary files that killed writers have left in `directory`, for the node's `own` files.
+/// The caller must hold the directory's lock.
 pub fn remove_temporary_files(directory: &Path, own: &[&str]) {
     let is_temporary = |name: &str| {
         let Some((target, suffix)) = name.strip_prefix('.').and_then(|it| it.rsplit_once('.')) else {
@@ -76,7 +76,7 @@ pub fn remove_temporary_files(directory: &Path, own: &[&str]) {
         };
         let is_random = suffix.len() == 6 && suffix.bytes().all(|byte| byte.is_ascii_alphanumeric());
         // The second form is that of release 0.5.0.
-        (is_random && own.iter().any(|own| target.starts_with(own)))
+        (is_random && super::private::is_own_name(target, own))
             || (target.starts_with("coterie-") && suffix == "new")
     };
     let entries = directory.read_dir().into_iter().flatten().flatten();

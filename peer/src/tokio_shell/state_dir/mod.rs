@@ -43,7 +43,7 @@ const REGISTRATIONS_FILE: &str = "registrations.json";
 const TAG_FILE: &str = "tags.bin";
 const VIEW_FILE: &str = "view.bin";
 
-/// The names of a peer's files begin with these texts.
+/// The files of a peer in its directory.
 const OWN_FILES: [&str; 6] =
     [LOCK_FILE, COMMAND_LOCK_FILE, REGISTRATIONS_FILE, TAG_FILE, VIEW_FILE, Integrations::CHECKPOINT_FILE];
 
@@ -102,9 +102,18 @@ async fn wait_for<T>(mut condition: impl FnMut() -> Option<T>) -> Option<T> {
 fn create(path: &Path) -> io::Result<File> {
     create_private_directory(path)?;
     let file = open_private(&path.join(LOCK_FILE))?;
+    check_locking(&file)?;
     open_private(&path.join(REGISTRATIONS_FILE).with_added_extension("lock"))?;
     make_own_files_private(path, &OWN_FILES);
     Ok(file)
+}
+
+/// Fails if the file system cannot lock `file`. It takes the lock if that is free.
+fn check_locking(file: &File) -> io::Result<()> {
+    match file.try_lock() {
+        Ok(()) | Err(TryLockError::WouldBlock) => Ok(()),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
 }
 
 /// Whether `error` comes from a directory that is read-only or full.
@@ -180,7 +189,7 @@ impl StateDir {
             Err(error) if is_default || is_unwritable(&error) => {
                 let cause = format!("{}: {error}", path.display());
                 tracing::warn!("this peer cannot write its state directory, so it saves nothing: {cause}");
-                (File::open(path.join(LOCK_FILE)).ok(), Some(cause))
+                (File::open(path.join(LOCK_FILE)).ok().filter(|it| check_locking(it).is_ok()), Some(cause))
             }
             Err(error) => return Err(failure(format!("cannot create the directory or its files: {error}"))),
         };
@@ -189,8 +198,8 @@ impl StateDir {
             let Some(text) = lock_directory(&file).await.map_err(failure)? else {
                 return Err(if is_default {
                     Failure::running(format!(
-                        "this peer's address is already in use by another peer, which has locked {}; stop that peer, \
-                         or choose another port",
+                        "the state directory {} is already in use by a peer with this port; stop that peer, or give \
+                         this one another port or its own --state-dir",
                         path.display()
                     ))
                 } else {

@@ -48,9 +48,18 @@ fn is_left_by(directory: &Path, place: &HostPort) -> bool {
         return false;
     };
     // Two addresses of one host, such as 127.0.0.2 and 127.0.0.3, can each have a peer on this port.
-    let is_neighbour =
-        place.host.parse::<IpAddr>().is_ok() && host.replace('-', ":").parse().is_ok_and(tcp::is_local);
-    !is_neighbour && File::open(directory.join(LOCK_FILE)).is_ok_and(|file| FileLock::take(file).is_ok())
+    let is_ip = place.host.parse::<IpAddr>().is_ok();
+    let is_other = |ip: IpAddr| ip.is_loopback() || (is_ip && tcp::is_local(ip));
+    // On a network file system, the directory may be another host's.
+    let is_stopped_here = |file: File| {
+        #[cfg(target_os = "linux")]
+        if !coterie_common::net::platform::is_on_local_file_system(&file) {
+            return false;
+        }
+        FileLock::take(file).is_ok()
+    };
+    !host.replace('-', ":").parse().is_ok_and(is_other)
+        && File::open(directory.join(LOCK_FILE)).is_ok_and(is_stopped_here)
 }
 
 #[cfg(test)]
@@ -78,7 +87,7 @@ mod tests {
             ("127.0.0.1", "peer_192.0.2.7_1"),
             ("127.0.0.1", "peer_2001-db8--7_1"),
             ("127.0.0.1", "peer_auto_1"),
-            ("auto", "peer_127.0.0.1_1"),
+            ("auto", "peer_192.0.2.7_1"),
             ("web-2", "peer_web-1_1"),
         ] {
             assert_eq!(source(host, &[former, "peer_192.0.2.7_2", "seed_192.0.2.7_1"], &[]), former);
@@ -89,6 +98,7 @@ mod tests {
     fn peer_leaves_the_directories_of_other_peers() {
         assert_eq!(source("auto", &["peer_auto_1", "peer_192.0.2.7_1"], &[]), "peer_auto_1");
         assert_eq!(source("127.0.0.2", &["peer_127.0.0.1_1"], &[]), "");
+        assert_eq!(source("localhost", &["peer_127.0.0.2_1"], &[]), "");
         assert_eq!(source("auto", &[], &["peer_192.0.2.7_1"]), "");
         assert_eq!(source("auto", &["peer_192.0.2.7_1", "peer_192.0.2.8_1"], &[]), "");
     }

@@ -17,7 +17,7 @@ use super::disk_error;
 /// The name of the store's file in the data directory.
 pub const STORE_FILE: &str = "log.redb";
 
-/// The names of a seed's files in its data directory begin with these texts.
+/// The files of a seed in its data directory.
 const OWN_FILES: [&str; 3] = [STORE_FILE, "last-ready", "on-death"];
 
 /// How many bytes [`rewrite`] copies at a time.
