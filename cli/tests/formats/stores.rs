@@ -79,11 +79,26 @@ pub(super) fn includes(actual: &Value, expected: &Value) -> bool {
     }
 }
 
+/// Appends each service's `other_instances` to its `instances`. Releases up to 0.5.0 answered with two lists.
+fn merge_instance_lists(expected: &mut Value) {
+    // In a JSON pointer, `~1` stands for a slash.
+    let Some(Value::Array(services)) = expected.pointer_mut("/features/~1v1~1services/services") else {
+        return;
+    };
+    for service in services {
+        if let Some(Value::Array(others)) = service.as_object_mut().unwrap().remove("other_instances") {
+            service["instances"].as_array_mut().unwrap().extend(others);
+        }
+    }
+}
+
 impl Stored {
     pub(super) fn unpack(release: &str, name: &str) -> Self {
         let directory = extract(release, name);
         let expected = std::fs::read(directory.path().join("expected.json")).unwrap();
-        Stored { directory, expected: serde_json::from_slice(&expected).unwrap() }
+        let mut expected: Value = serde_json::from_slice(&expected).unwrap();
+        merge_instance_lists(&mut expected);
+        Stored { directory, expected }
     }
 
     /// Unpacks the archive of each cluster version from 2 on, as each release wrote it.
