@@ -37,9 +37,10 @@ pub(super) fn broadcast(fixture: &mut Fixture, name: &str) {
 }
 
 pub(super) fn messages(fixture: &mut Fixture, name: &str) {
-    let request = format!("{name} HTTP/1.0");
-    assert_eq!(http_request(fixture.http(0), &request, "").0, 404);
-    let stream = BufReader::new(client::send(fixture.http(WEB), &request, ""));
+    let (seed, peer) = (fixture.http(0), fixture.http(WEB));
+    let request = |at| format!("{name} HTTP/1.0{}", client::login(at));
+    assert_eq!(http_request(seed, &request(seed), "").0, 404);
+    let stream = BufReader::new(client::send(peer, &request(peer), ""));
     // A keep-alive ends the wait.
     let mut lines = stream.lines().map(Result::unwrap).take_while(|line| line != ":");
     assert!(lines.any(|line| line == "event: start"));

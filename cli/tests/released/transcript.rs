@@ -216,7 +216,6 @@ fn released_headers_and_long_polls_work() {
     {
         for (token, expected) in [(WRITE_TOKEN, [200, 200]), (READ_TOKEN, [200, 403]), ("other", [403, 403])]
         {
-            // A read needs a token only if it has passed a proxy.
             let rest = format!("{}\r\nX-Forwarded-For: 192.0.2.1", form.replace('$', token));
             let statuses = ["GET /v1/agent/services", "PUT /v1/agent/service/deregister/unknown"]
                 .map(|request| http_request(consul, &format!("{request}{rest}"), "").0);

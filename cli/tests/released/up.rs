@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::http::wait_for_link;
 use crate::cli::up::{records, spawn, stop_up};
 use crate::common::Observed;
-use crate::common::http::{get, http_request, json};
+use crate::common::http::{get, http_request, json, set_token_file};
 use crate::common::{wait_for_success, wait_until};
 
 #[test]
@@ -23,6 +23,8 @@ fn released_command_output_is_produced() {
     let nodes = records(directory.path());
     observed.add_json("cluster.json", &nodes);
     let seed: SocketAddr = nodes[0]["http"].as_str().unwrap().parse().unwrap();
+    // In a secure cluster a read needs the token too.
+    set_token_file(seed, Some(directory.path().join("http.token")));
     observed.add_json("GET /v1/orders", &json(seed, "/v1/orders"));
     observed.add_json("members --format json", &json_output(&["members", "--format", "json"]));
     let csv = String::from_utf8(output(&["members", "--format", "csv"])).unwrap();

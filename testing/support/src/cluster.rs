@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use coterie_common::{Address, Role};
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, Tail};
 
-use crate::http::{TOKEN_FILES, lacks_first_view};
+use crate::http::{lacks_first_view, set_token_file};
 use crate::{ClusterLogs, DEADLINE, command, program, wait_until};
 
 /// Node options for tests that load a node, or assert that no node is removed. With the default timeouts such a test
@@ -286,7 +286,7 @@ impl TestCluster {
         let log = self.whole_log(index);
         let address =
             log.iter().rev().find(|event| event.event == "LISTENING").unwrap().get(server).parse().unwrap();
-        TOKEN_FILES.lock().unwrap().insert(address, self.token_files.get(&index).cloned());
+        set_token_file(address, self.token_files.get(&index).cloned());
         address
     }
 

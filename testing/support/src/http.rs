@@ -12,8 +12,13 @@ use crate::DEADLINE;
 #[cfg(feature = "cluster")]
 use crate::TestCluster;
 
-/// The token file of each HTTP port of a secure node. `TestCluster::server_address` fills it.
-pub(crate) static TOKEN_FILES: Mutex<BTreeMap<SocketAddr, Option<PathBuf>>> = Mutex::new(BTreeMap::new());
+/// The token file of each HTTP port of a secure node.
+static TOKEN_FILES: Mutex<BTreeMap<SocketAddr, Option<PathBuf>>> = Mutex::new(BTreeMap::new());
+
+/// Sets the file with the token for reads at `at`. `TestCluster::server_address` does so for its nodes.
+pub fn set_token_file(at: SocketAddr, file: Option<PathBuf>) {
+    TOKEN_FILES.lock().unwrap().insert(at, file);
+}
 
 /// Returns the header that allows a read at `to`, after a line break. It is empty for a node of an insecure cluster.
 pub fn login(to: SocketAddr) -> String {

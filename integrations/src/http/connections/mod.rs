@@ -82,8 +82,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
     pub(crate) port: Port,
-    /// The current TLS configuration, if the listener serves HTTPS.
     pub(crate) security: Security,
+    /// The current TLS configuration, if the listener serves HTTPS.
     pub(crate) tls: Option<watch::Receiver<Certificate>>,
     pub(crate) dispatcher: Dispatcher,
 }
