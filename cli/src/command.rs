@@ -391,7 +391,7 @@ pub enum Command {
     /// token by default. Copy the list to every node, and each key file to its own seed only.
     ///
     /// If the list had no keys, the command also writes join.token beside it, unless that file exists. The token admits
-    /// any number of members for 365 days. Copy it beside each member's list, where the member finds it.
+    /// any number of members for 365 days. Copy it beside each peer's list, where the peer finds it.
     #[command(after_help = "Example:\n  coterie keygen --config config.csv")]
     Keygen {
         /// Seed list file [default: config.csv, config.txt or config.json in the current directory]

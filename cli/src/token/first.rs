@@ -23,7 +23,7 @@ pub(crate) fn create_first(signer: &Path, keys: &[PublicKey]) -> Result<String, 
     let name = file.display();
     match create_token(&file, &token) {
         Ok(()) => Ok(format!(
-            "{name}: secret that admits any number of members for {JOIN_TOKEN_DAYS} days; copy it beside each member's \
+            "{name}: secret that admits any number of members for {JOIN_TOKEN_DAYS} days; copy it beside each peer's \
              seed list"
         )),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(match read_token_again(&file) {
