@@ -163,6 +163,21 @@ fn successors_wait_for_a_working_client_and_not_for_an_idle_one() {
     restart(&mut cluster, peer, "ACTIVE");
 }
 
+/// After a rollback, 0.5.0 keeps the mark of an earlier command, and names the file without a prefix.
+#[test]
+fn mark_proves_nothing_for_a_record_of_the_last_release() {
+    let (mut cluster, files) = (form(false), tempfile::tempdir().unwrap());
+    let (record, mark) = (files.path().join("peer.lock"), files.path().join("command.lock"));
+    let peer = add_peer(&mut cluster, &[&option(files.path()), "--", "sleep", "100"]);
+    wait_until("the command", || fs::read_to_string(&record).unwrap().contains("\ncommand marked:"));
+    crash(&mut cluster, peer, files.path());
+    wait_until("the mark", || !fs::read(&mark).unwrap().is_empty());
+    fs::write(&record, fs::read_to_string(&record).unwrap().replace("marked:", "")).unwrap();
+    set_options(&mut cluster, &[&option(files.path())]);
+    cluster.start(peer);
+    wait_until("the warning", || cluster.stderr().contains("the previous peer's command may still run"));
+}
+
 #[test]
 fn successor_proves_the_end_of_a_wrapped_command_only_with_its_supervisor() {
     let (mut cluster, files) = (form(false), tempfile::tempdir().unwrap());

@@ -8,6 +8,9 @@ use std::fs;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+/// The process names that this program gives to its supervisors.
+const SUPERVISORS: [&str; 3] = ["lead-supervisor", "peer-supervisor", "cmd-supervisor"];
+
 /// A process as `/proc` has shown it. Its IDs are those of the PID namespace that has mounted `/proc`.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
@@ -105,6 +108,17 @@ pub(super) fn descendants(root: Option<i32>) -> Vec<Entry> {
         candidates.extend(children.remove(&id).unwrap_or_default());
     }
     found
+}
+
+/// Removes each supervisor and its descendants from a result of [`descendants`].
+pub(super) fn remove_supervised(found: &mut Vec<Entry>) {
+    let mut removed = BTreeSet::new();
+    for entry in found.iter() {
+        if SUPERVISORS.contains(&entry.name.as_str()) || removed.contains(&entry.parent) {
+            removed.insert(entry.id);
+        }
+    }
+    found.retain(|entry| !removed.contains(&entry.id));
 }
 
 #[cfg(test)]

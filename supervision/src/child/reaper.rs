@@ -17,7 +17,7 @@ use rustix::process::{
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
 
-use super::descendants::{Entry, descendants, has_own_ids, list, own_id};
+use super::descendants::{Entry, descendants, has_own_ids, list, own_id, remove_supervised};
 use super::orphans::OWN_THREAD;
 
 /// The first and the longest pause before a kill is repeated, if no child ends meanwhile.
@@ -118,7 +118,12 @@ impl Reaper {
         let signals_group =
             holds_group(command) && (scope == Scope::Group || own_id().is_none() || has_own_ids());
         // The search comes first, so that it does not find what a signal handler starts.
-        let found = if scope == Scope::Group && signals_group { Vec::new() } else { descendants(own_id()) };
+        let mut found =
+            if scope == Scope::Group && signals_group { Vec::new() } else { descendants(own_id()) };
+        if signal != Signal::STOP && signal != Signal::CONT {
+            // A nested wrapper stops its own command, and a peer drains before that.
+            remove_supervised(&mut found);
+        }
         if signals_group {
             let _ = kill_process_group(command, signal);
         }

@@ -14,6 +14,8 @@ use coterie_common::base::limits::LEASE_RANGE;
 use coterie_common::net::Failure;
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::platform::Process;
+use rustix::process::Signal;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -44,6 +46,8 @@ pub(super) fn supervise(name: &OsStr) -> ExitCode {
 async fn run() -> io::Result<()> {
     // A service manager may signal every process of the service. The supervisor must outlast the grace time.
     let _ignored = Signals::install()?;
+    // systemd's watchdog sends this signal.
+    let _ignored_too = signal(SignalKind::from_raw(Signal::ABORT.as_raw()))?;
     let (mut channel, descriptors) =
         Channel::accept(UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?))?;
     let mut descriptors = descriptors.into_iter();

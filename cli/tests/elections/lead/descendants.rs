@@ -2,10 +2,12 @@
 
 use std::fs::File;
 
+use coterie_common::net::ports::free;
+use coterie_local_cluster::directory::seed_list_path;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{LEASE, Wrapper, form, operate, state};
-use crate::common::{TestCluster, wait_until};
+use crate::common::{TestCluster, program, wait_until};
 
 /// Starts six processes that ignore SIGTERM and have left the command's group. Each appends its ID to the file `ids`.
 /// A seventh keeps changing its ID and its session, and holds a lock on the file `lock`.
@@ -157,6 +159,26 @@ fn stop_signals_a_daemon_once_and_waits_for_it() {
         File::create(wrapper.files.path().join("done")).unwrap();
         assert_eq!((wrapper.status(), &*wrapper.read("signals")), (Some(143), signals));
     }
+}
+
+#[test]
+fn nested_peer_drains_before_its_command_gets_the_stop_signal() {
+    let cluster = form(&[]);
+    let (program, list) = (program(), seed_list_path(cluster.path()));
+    let address = free(cluster.ip, 1).unwrap().remove(0).to_string();
+    let peer = [program.to_str().unwrap(), "peer", &address, "--config", list.to_str().unwrap()];
+    let options = ["--service=web:9", "--drain-time=10m", "--", "sh", "-c"];
+    let script =
+        "trap 'echo got TERM' TERM; trap 'echo got USR1' USR1; echo serving; while :; do sleep 0.05; done";
+    let wrapper =
+        Wrapper::start(&cluster, &["--grace", "10m"], &[&peer[..], &options[..], &[script][..]].concat());
+    wrapper.wait_for("stdout", "serving");
+    wait_until("the service", || operate(&cluster, &["services"]).0.contains("draining=false"));
+    wrapper.signal(Signal::TERM);
+    wait_until("the drain", || operate(&cluster, &["services"]).0.contains("draining=true"));
+    wrapper.signal(Signal::USR1);
+    wrapper.wait_for("stdout", "got USR1");
+    assert!(!wrapper.read("stdout").contains("got TERM"));
 }
 
 #[test]

@@ -10,8 +10,16 @@ use std::time::Duration;
 use coterie_supervision::child::{ENDED_MARK, Unkillable};
 use tokio::time::sleep;
 
+use super::kernel::name_file;
+
 /// The interval between checks of whether an earlier supervisor still waits for a process.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns the file's name in the record. Release 0.5.0 has no prefix, takes a free lock as a proof, and keeps an old mark.
+/// With the prefix, neither release accepts the other's file.
+pub(super) fn name(file: &File) -> Option<String> {
+    name_file(file).map(|name| format!("marked:{name}"))
+}
 
 /// Returns the start of the file's content.
 fn read(file: &File) -> Option<Vec<u8>> {

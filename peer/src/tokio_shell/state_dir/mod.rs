@@ -32,7 +32,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::node::Handle;
-use kernel::{name_file, name_lock};
+use kernel::name_lock;
 use record::{HEADER, Record};
 use tag_file::TagFile;
 pub(super) use view_file::ViewFile;
@@ -146,7 +146,7 @@ async fn proved_exits(path: &Path, text: &str, own: &str) -> Vec<(Duration, Exit
     let Some(record) = Record::parse(text).filter(|it| it.lock == own) else { return Vec::new() };
     let Some(name) = &record.command else { return record.exits };
     if let Ok(file) = File::open(path.join(COMMAND_LOCK_FILE))
-        && name_file(&file).as_ref() == Some(name)
+        && command::name(&file).as_ref() == Some(name)
     {
         match wait_for(|| command::has_ended(&file)).await {
             Some(true) => return record.exits,
@@ -318,7 +318,7 @@ impl StateDir {
             tracing::warn!("cannot create {}, so a crash costs a lease: {error}", path.display());
         });
         // No file has the name `none`, so a successor then finds no proof.
-        let name = file.as_ref().ok().and_then(name_file).unwrap_or_else(|| "none".to_owned());
+        let name = file.as_ref().ok().and_then(command::name).unwrap_or_else(|| "none".to_owned());
         lock(&self.0.state).record.command = Some(name);
         self.save().await.map(|()| file.ok())
     }

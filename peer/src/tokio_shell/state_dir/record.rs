@@ -3,7 +3,7 @@
 //! ```text
 //! coterie peer lock 1
 //! lock BOOT_ID DEVICE:INODE          the lock that the peer has held
-//! command DEVICE:INODE 0             the file that gets the mark of its command's end; a reader ignores the number
+//! command marked:DEVICE:INODE 0      the file that gets the mark of its command's end; a reader ignores the number
 //! exit MILLISECONDS STATEMENT        a run that ends with the peer, and for how long its clients may work after that
 //! end
 //! ```
@@ -95,7 +95,7 @@ mod tests {
     fn largest_record_fits_in_a_page_and_no_part_of_it_parses() {
         let file = format!("{0}:{0}", u64::MAX);
         let lock = format!("{} {file}", "0".repeat(36));
-        let mut record = Record { lock, command: Some(file), exits: Vec::new() };
+        let mut record = Record { lock, command: Some(format!("marked:{file}")), exits: Vec::new() };
         (60_000..60_020).for_each(|port| record.push(Duration::from_secs(60), statement(port)));
         assert_eq!((record.exits.len(), &record.exits[EXITS_MAX - 1].1), (EXITS_MAX, &statement(60_019)));
         let text = record.to_string();
