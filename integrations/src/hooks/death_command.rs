@@ -54,6 +54,8 @@ pub(crate) struct DeathCommand {
     quiet_through: Epoch,
     /// The first epoch that this node saw. Without a checkpoint, the hook starts after it.
     first: Option<Epoch>,
+    /// Whether the error that is still to be reported comes from the command, and not from a read.
+    has_command_failed: bool,
 }
 
 impl DeathCommand {
@@ -66,6 +68,7 @@ impl DeathCommand {
             saved: Ok(()),
             quiet_through: Epoch(0),
             first: None,
+            has_command_failed: false,
         };
         file.map_or(Ok(()), |file| hook.use_file(file)).map(|()| hook)
     }
@@ -107,8 +110,10 @@ impl DeathCommand {
             health.record(&Hook::new("--on-death-file", ""), &self.saved);
             let result = result.map_err(|reason| format!("{reason}; later deaths stay queued"));
             // A removed peer whose token has expired may not read until it has rejoined. That is no failure of the hook.
-            let is_removed = node.member_address().is_some_and(|own| latest.view().at(own).is_none());
-            if result.is_ok() || !is_removed || latest.view().epoch == Epoch(0) {
+            // The peer may learn of its removal only after the failed read, so the report waits for the pause.
+            let has_read_failed = result.is_err() && !std::mem::take(&mut self.has_command_failed);
+            let own = node.member_address().filter(|_| has_read_failed && latest.view().epoch != Epoch(0));
+            if own.is_none() {
                 health.record(&hook, &result);
             }
             if result.is_ok() {
@@ -121,6 +126,11 @@ impl DeathCommand {
                 return;
             } else {
                 sleep(RETRY_AFTER).await;
+                if let Some(own) = own.and_then(|address| latest.view().at(address))
+                    && known.borrow().view().get(own.id).is_some()
+                {
+                    health.record(&hook, &result);
+                }
             }
         }
     }
@@ -153,7 +163,9 @@ impl DeathCommand {
             for (tombstone, tags) in &deaths {
                 let input =
                     describe(record.cluster, *tombstone, tags.clone(), evidence(seeds, tombstone.id).await?)?;
-                commands.run(&self.command, &input, TIME_MAX).await?;
+                let result = commands.run(&self.command, &input, TIME_MAX).await;
+                self.has_command_failed = result.is_err();
+                result?;
             }
             // Write the checkpoint only after the whole epoch, because an epoch may contain several deaths.
             if !deaths.is_empty() {
