@@ -7,7 +7,7 @@ use coterie_common::wire::codec::{decode, encode_extended};
 use coterie_common::{Address, Message};
 use serde_json::Value;
 
-use super::stores::includes;
+use super::archive::includes;
 use crate::common::manifest;
 
 fn message(payload: &[u8]) -> Message {

@@ -13,7 +13,7 @@ use coterie_local_cluster::NodeProcess;
 use redb::{Database, Key, ReadableTable, TableDefinition, WriteTransaction};
 use serde_json::Value;
 
-use super::stores::json;
+use super::archive::json;
 use crate::common::http::get;
 use crate::common::{command, unique_ip, wait_until};
 

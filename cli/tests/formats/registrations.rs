@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use serde_json::Value;
 
-use super::stores::{Stored, includes};
+use super::archive::{Stored, includes};
 use crate::common::http::{http_address, http_request, json};
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, became_true, unique_ip, wait_until};
 

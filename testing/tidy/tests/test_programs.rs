@@ -11,10 +11,11 @@ use super::documents::tests_in;
 use super::sources::{CRATES, read, relative_path, root, scripts, sources_of};
 
 /// The tests that `.ci/run` does not run, or that need other programs.
-const SLOW_TESTS: [&str; 10] = [
+const SLOW_TESTS: [&str; 11] = [
     "cli/tests/bench.rs",
     "cli/tests/benchmarks",
     "cli/tests/rolling_upgrade",
+    "cli/tests/stores",
     "cli/tests/with_python",
     "cli/tests/with_tools",
     "seed/tests/benchmarks",

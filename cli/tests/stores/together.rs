@@ -1,6 +1,6 @@
 //! The three seeds of an archive start together, settle their logs through Raft, and are upgraded.
 //!
-//! A store fixes the addresses of its seeds, so each test has a network namespace. `.ci/full stores` runs them as root.
+//! A store fixes the addresses of its seeds, so each test has a network namespace.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -12,7 +12,7 @@ use coterie_common::Version;
 use coterie_local_cluster::NodeProcess;
 use serde_json::{Map, Value, json};
 
-use super::stores::{self, Seed, Stored, extract, includes};
+use super::archive::{self, Seed, Stored, extract, includes};
 use crate::common::{became_true, manifest, wait_until};
 
 /// Moves the calling thread, with its later sockets and children, into a new network namespace.
@@ -43,7 +43,7 @@ impl Stored {
         for seed in seeds {
             self.assert_history(seed);
             if let Some(cluster) = self.expected.get("cluster") {
-                assert_eq!(&stores::json(seed.http, "/v1/seeds")["cluster"], cluster);
+                assert_eq!(&archive::json(seed.http, "/v1/seeds")["cluster"], cluster);
             }
         }
         let report = || String::from_utf8(self.run(&["doctor"]).stdout).unwrap();
@@ -55,7 +55,7 @@ impl Stored {
         for path in ["/v1/elections", "/v1/shard-groups/jobs/owners"] {
             let Some(expected) = self.expected["features"].get(path) else { continue };
             for seed in seeds {
-                let read = || stores::json(seed.http, path);
+                let read = || archive::json(seed.http, path);
                 assert!(
                     became_true(|| includes(&read(), expected)),
                     "{path} is {}, and was {expected}",
@@ -88,13 +88,12 @@ impl Stored {
 fn assert_version(seeds: &[Seed; 3], version: Version) {
     for seed in seeds {
         wait_until("the cluster version", || {
-            stores::json(seed.http, "/v1/versions")["cluster_version"] == version.0
+            archive::json(seed.http, "/v1/versions")["cluster_version"] == version.0
         });
     }
 }
 
 #[test]
-#[ignore = "needs root"]
 fn three_released_stores_form_their_cluster_and_upgrade() {
     enter_new_network();
     for release in manifest::RELEASES {
@@ -132,7 +131,6 @@ fn unpack_first_release(name: &str) -> Stored {
 }
 
 #[test]
-#[ignore = "needs root"]
 fn three_stores_of_the_first_release_form_their_cluster_and_upgrade() {
     enter_new_network();
     for name in ["open", "snapshot"] {
@@ -145,7 +143,7 @@ fn three_stores_of_the_first_release_form_their_cluster_and_upgrade() {
 
 /// Returns the number of members that have left since the archive's view.
 fn leaves_since(stored: &Stored, seed: &Seed) -> usize {
-    let (ended, last) = (stores::json(seed.http, "/v1/ended"), stored.expected["view"]["epoch"].as_u64());
+    let (ended, last) = (archive::json(seed.http, "/v1/ended"), stored.expected["view"]["epoch"].as_u64());
     ended
         .as_array()
         .unwrap()
@@ -164,7 +162,7 @@ fn assert_tail_is_settled(name: &str, second: usize, version: Version, leaves: u
     let stored = Stored::unpack("64252871", name);
     let (first, second_seed) = (stored.start_in_place(0), stored.start_in_place(second));
     wait_until("a view", || {
-        TcpStream::connect(first.http).is_ok() && stores::get(first.http, "/v1/view").0 == 200
+        TcpStream::connect(first.http).is_ok() && archive::get(first.http, "/v1/view").0 == 200
     });
     let mut seeds = [first, second_seed, stored.start_in_place(3 - second)];
     stored.assert_one_cluster(&mut seeds);
@@ -179,7 +177,6 @@ fn assert_tail_is_settled(name: &str, second: usize, version: Version, leaves: u
 }
 
 #[test]
-#[ignore = "opening six large stores takes long"]
 fn archives_of_an_upgrade_have_unequal_logs() {
     let [lagging, follower, leader] = Stored::unpack("64252871", "missed-upgrade").logs();
     assert_eq!([lagging.1, follower.1, leader.1], [Version::FIFTH, Version::EIGHTH, Version::EIGHTH]);
@@ -191,25 +188,21 @@ fn archives_of_an_upgrade_have_unequal_logs() {
 }
 
 #[test]
-#[ignore = "needs root"]
 fn seed_that_missed_the_upgrade_follows_a_seed_without_the_tail() {
     assert_tail_is_settled("missed-upgrade", 1, Version::EIGHTH, 0);
 }
 
 #[test]
-#[ignore = "needs root"]
 fn seed_that_missed_the_upgrade_follows_the_seed_with_the_tail() {
     assert_tail_is_settled("missed-upgrade", 2, Version::EIGHTH, 1);
 }
 
 #[test]
-#[ignore = "needs root"]
 fn uncommitted_upgrade_is_dropped_if_another_seed_leads() {
     assert_tail_is_settled("uncommitted-upgrade", 1, Version::FIFTH, 0);
 }
 
 #[test]
-#[ignore = "needs root"]
 fn uncommitted_upgrade_is_committed_if_its_seed_leads() {
     assert_tail_is_settled("uncommitted-upgrade", 2, Version::EIGHTH, 0);
 }

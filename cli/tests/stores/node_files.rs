@@ -15,7 +15,7 @@ use coterie_common::wire::codec::{digest, to_bytes};
 use coterie_local_cluster::NodeProcess;
 use serde_json::Value;
 
-use super::stores::{HTTP_TOKEN_OPTION, Stored, extract, get, includes, json};
+use super::archive::{HTTP_TOKEN_OPTION, Stored, extract, get, includes, json};
 use super::together::enter_new_network;
 use crate::common::{became_true, command, unique_ip, wait_until};
 
@@ -39,7 +39,6 @@ fn adopt_lock(file: &Path) {
 }
 
 #[test]
-#[ignore = "needs root"]
 fn released_state_directory_and_checkpoint_load_completely() {
     enter_new_network();
     let stored = Stored::unpack("64252871", "state");
@@ -115,7 +114,6 @@ fn start(bundle: &Path, role: &str) -> NodeProcess {
 }
 
 #[test]
-#[ignore = "needs root"]
 fn released_bundles_start_a_cluster_that_their_operator_can_use() {
     enter_new_network();
     let directory = extract("64252871", "bundles");
