@@ -397,7 +397,7 @@ mod tests {
         for rest in ["1000ms", "500ms 0.5s", "1000ms !", "1000.9999999999999999ms", "1s"] {
             assert!(parse_duration(&format!("{}s {rest}", u64::MAX)).is_err(), "{rest}");
         }
-        assert_eq!(parse_duration("1m 0.5s500ms"), Ok(Duration::from_secs(61)));
+        assert_eq!(parse_duration("1m 0.5s"), Ok(Duration::from_millis(60_500)));
     }
 
     #[test]
