@@ -300,7 +300,7 @@ impl PeerArgs {
         );
         let warned = handle.clone();
         tokio::spawn(async move {
-            watch_unkillable(|detail| warned.set_warning(&PROCESS_UNKILLABLE, detail)).await
+            watch_unkillable(|detail| warned.set_warning(&PROCESS_UNKILLABLE, detail)).await;
         });
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));

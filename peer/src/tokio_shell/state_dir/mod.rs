@@ -253,7 +253,8 @@ impl StateDir {
 
     /// Applies the operators' saved edits to the configured `tags`. Returns their file, if the peer can write it.
     pub(super) fn load_tags(&self, tags: &mut Tags, scope: Option<&Scope>) -> Option<TagFile> {
-        Some(TagFile::load(self.usable(TAG_FILE)?, tags, scope)).filter(|_| self.is_writable())
+        let file = TagFile::load(self.usable(TAG_FILE)?, tags, scope);
+        self.is_writable().then_some(file)
     }
 
     /// Returns the file for the view of a peer that starts with these `seeds`.
