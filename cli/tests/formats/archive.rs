@@ -136,12 +136,12 @@ impl Stored {
         let ended = json(seed.http, "/v1/ended");
         // The stored members do not run, so the seed may have removed them by now.
         let removed_since = ended.as_array().unwrap().iter().filter(|end| end["epoch"].as_u64() > last_epoch);
-        let mut members: Vec<&Value> =
-            view["members"].as_array().unwrap().iter().chain(removed_since).collect();
-        members.sort_by_key(|member| member["address"].as_str());
-        members.dedup_by_key(|member| member["address"].clone());
+        let members: Vec<&Value> = view["members"].as_array().unwrap().iter().chain(removed_since).collect();
+        // A peer that has restarted appears with two incarnations.
+        let addresses: std::collections::BTreeSet<_> =
+            members.iter().map(|it| it["address"].as_str()).collect();
         let expected = self.expected["view"]["members"].as_array().unwrap();
-        assert_eq!(members.len(), expected.len(), "{members:?}");
+        assert_eq!(addresses.len(), expected.len(), "{members:?}");
         for member in expected {
             // The record of a removed member has only these keys.
             let is_same = |found: &&Value| {
