@@ -9,12 +9,10 @@ import logging
 import signal
 import sys
 
-import long_leave
 import work_queue
 
 SIGNAL, PLACE = signal.Signals[sys.argv.pop(1)], sys.argv.pop(1)
 
-long_leave.allow()
 
 
 class Report(logging.Handler):

@@ -18,8 +18,6 @@ else:
 import json  # noqa: E402
 import time  # noqa: E402
 
-import long_leave  # noqa: E402
-
 import coterie  # noqa: E402
 
 
@@ -33,7 +31,6 @@ def compute_until_tagged(member, value, pause):
         pause()
 
 
-long_leave.allow()
 with coterie.join(seeds=SEEDS, timeout=30) as member, member.election(LIBRARY).campaign(timeout=30) as leadership:
     compute_until_tagged(member, f"{LIBRARY} 1", lambda: sleep(0.001))
     run_in_native_thread(lambda: compute_until_tagged(member, f"{LIBRARY} 2", lambda: None))

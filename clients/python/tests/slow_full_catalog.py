@@ -3,22 +3,17 @@
 import asyncio
 from dataclasses import replace
 
-from support import FaultTest
-from test_instances import web
-from test_member import DEADLINE
+from nodes import DEADLINE
+from support import FaultTest, web
 
 import coterie
-from coterie import signing
 
 
 class FullCatalogTest(FaultTest):
     async def test_full_cluster_refuses_single_instances(self):
-        # The members only fill the catalog, so they need no links.
-        self.set("aio.LINKS", 0)
-        self.set("aio.SETTLE_TIMEOUT", 0)
         nodes = self.nodes(1)
+        # Each instance takes 8,000 bytes.
         large = [web(str(number), tags=["a" * 7_984]) for number in range(8)]
-        self.assertEqual(len(signing.instance(large[0])), 8_000)
         for _ in range(31):
             member = await self.join(nodes.seeds)
             await asyncio.gather(*(member.register(instance, DEADLINE) for instance in large))

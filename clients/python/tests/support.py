@@ -1,4 +1,4 @@
-"""Helpers for tests: a TCP proxy, a scripted seed, short timeouts, worker processes and a shared cluster."""
+"""Helpers for tests: waits, worker processes and clusters."""
 
 import asyncio
 import contextlib
@@ -10,17 +10,16 @@ import select
 import signal
 import subprocess
 import sys
+import threading
 import time
 import unittest
 import urllib.error
 import urllib.request
-from unittest import mock
 
-import stalls
-from test_member import DEADLINE, ROOT, Nodes, first
+from nodes import DEADLINE, ROOT, Nodes
 
+import coterie
 import coterie.aio
-from coterie import wire
 
 READ_TOKEN = "the-read-token-of-the-tests"
 
@@ -46,117 +45,48 @@ async def within_deadline(awaitable):
         task.cancel()
 
 
+def first(items, **wanted):
+    """Returns the first item that has these attributes, within the deadline."""
+    found = []
+
+    def look():
+        for item in items:
+            if all(getattr(item, key) == value for key, value in wanted.items()):
+                found.append(item)
+                return
+
+    thread = threading.Thread(target=look, daemon=True)
+    thread.start()
+    thread.join(DEADLINE)
+    assert found, f"nothing with {wanted} came within {DEADLINE} s"
+    return found[0]
+
+
+def web(name, **fields):
+    return coterie.ServiceInstance("web", 80, id=name, **fields)
+
+
 def own_id(member):
     return member.view().members[member.address]
 
 
-class Server:
-    """Listens on a free port and runs `serve` for each connection."""
-
-    async def start(self):
-        self.writers, self.tasks = [], []
-        self.server = await asyncio.start_server(self.accept, "127.0.0.1", 0)
-        self.address = wire.join(*self.server.sockets[0].getsockname())
-
-    def accept(self, reader, writer):
-        self.writers.append(writer)
-        self.tasks.append(asyncio.create_task(self.serve(reader, writer)))
-
-    async def serve(self, reader, writer):
-        """Neither reads nor answers."""
-
-    async def stop(self):
-        self.server.close()
-        for task in self.tasks:
-            task.cancel()
-        await asyncio.gather(*self.tasks, return_exceptions=True)
-        for writer in self.writers:
-            writer.close()
-
-
-class Proxy(Server):
-    """Forwards connections until `black_hole` makes them drop everything, including the close."""
-
-    def __init__(self, target):
-        self.target = target
-        self.dead = set()
-        self.drops_new_connections = False
-
-    def black_hole(self):
-        self.dead.update(self.writers)
-
-    async def serve(self, reader, writer):
-        if self.drops_new_connections:
-            return
-        try:
-            far_reader, far_writer = await asyncio.open_connection(*wire.split(self.target))
-        except OSError:
-            return writer.close()
-        self.writers.append(far_writer)
-        await asyncio.gather(self.copy(reader, far_writer), self.copy(far_reader, writer))
-
-    async def copy(self, reader, writer):
-        try:
-            while (data := await reader.read(65536)) and writer not in self.dead:
-                writer.write(data)
-        except OSError:
-            pass
-        if writer not in self.dead:
-            writer.close()
-
-
-class ScriptedSeed(Server):
-    """Answers with the state that a test sets. `others` maps an address to an incarnation."""
-
-    def __init__(self, epoch=10, others=None):
-        self.epoch, self.others, self.incarnation, self.other_life = epoch, others or {}, 2, 7
-        self.registration = {"status": "ok"}
-        self.lives, self.polls = [], 0
-
-    async def serve(self, reader, writer):
-        connection = wire.Connection(reader, writer)
-        while (message := await connection.hear()) is not None:
-            peers = [{**wire.place("", at), "incarnation": n, "life": self.other_life} for at, n in self.others.items()]
-            state = {"peer_list": peers, "epoch": self.epoch}
-            if message["type"] == "REGISTER_REQUEST":
-                self.lives.append(message.get("life"))
-                if self.registration is not None:
-                    connection.say("REGISTER_RESPONSE", state, self.registration, incarnation=self.incarnation)
-            elif message["type"] == "PING":
-                connection.say("PONG", wire.place("from_", self.address))
-            elif message["type"] == "PEER_LIST_REQUEST":
-                self.polls += 1
-                connection.say("PEER_LIST_RESPONSE", state)
-        writer.close()
-
-    async def polled(self, times):
-        wanted = self.polls + times
-        await until(lambda: self.polls >= wanted, f"{times} polls")
-
-
 class FaultTest(unittest.IsolatedAsyncioTestCase):
-    def setUp(self):
-        self.set("aio.VIEW_EVERY", 0.15)
-        self.set("aio.AGAIN", 0.1)
-
-    async def asyncSetUp(self):
-        # Debug mode logs a traceback for every TLS handshake that the other side abandons.
-        asyncio.get_running_loop().set_debug(False)
-
-    def set(self, name, value):
-        patch = mock.patch(f"coterie.{name}", value)
-        patch.start()
-        self.addCleanup(patch.stop)
+    """Each test starts its own nodes."""
 
     def nodes(self, seeds, is_secure=False, seed_options=()):
         nodes = Nodes(seeds, is_secure, seed_options)
         self.addCleanup(nodes.stop)
         return nodes
 
-    async def start(self, server):
-        await server.start()
-        self.addAsyncCleanup(server.stop)
-        return server
+    def start(self, *arguments, **options):
+        worker = Worker(*arguments, **options)
+        self.addCleanup(worker.kill)
+        return worker
+
+    def remote(self, **options):
+        member = RemoteMember(**options)
+        self.addCleanup(member.kill)
+        return member
 
     async def join(self, seeds, address="127.0.0.1:0", token=None, **options):
         member = await coterie.aio.join(address, seeds=seeds, token=token, timeout=DEADLINE, **options)
@@ -201,6 +131,35 @@ class Worker:
             self.finish()
 
 
+class RemoteMember(Worker):
+    """A member in a process of its own, which a test can stop. The arguments are those of `join`."""
+
+    def __init__(self, **options):
+        super().__init__(str(ROOT / "clients/python/tests/remote_member.py"), json.dumps(options))
+        self.read()
+
+    def ask(self, expression):
+        """Evaluates an expression with the names of remote_member.py, and returns its value through JSON."""
+        self.process.stdin.write(f"{expression}\n".encode())
+        return self.read()
+
+    def id(self):
+        return self.ask("member.id()")
+
+    def remove_and_rejoin(self, watcher):
+        """Stops the process until the watcher has seen its removal, and waits for its new incarnation."""
+        before = self.id()
+
+        def is_listed(own):
+            return own in map(str, watcher.view().members.values())
+
+        wait_until(lambda: is_listed(before), "the join")
+        self.process.send_signal(signal.SIGSTOP)
+        wait_until(lambda: not is_listed(before), "the removal")
+        self.process.send_signal(signal.SIGCONT)
+        wait_until(lambda: is_listed(self.id()), "the rejoin")
+
+
 class ClusterTest(unittest.TestCase):
     """The tests of one class share three seeds, a Rust peer with the HTTP API, and a Python member that watches."""
 
@@ -212,8 +171,8 @@ class ClusterTest(unittest.TestCase):
     def setUpClass(cls):
         cls.nodes = Nodes(3, cls.is_secure, cls.seed_options)
         cls.addClassCleanup(cls.nodes.stop)
-        cls.token = cls.nodes.token if cls.is_secure else None
-        cls.http = f"127.0.0.1:{cls.nodes._reserve_port()}"
+        cls.token = cls.nodes.token
+        cls.http = f"127.0.0.1:{cls.nodes.reserve_port()}"
         options = ["--http", cls.http]
         if cls.is_secure:
             pathlib.Path(cls.nodes.directory.name, "read.token").write_text(READ_TOKEN)
@@ -230,7 +189,6 @@ class ClusterTest(unittest.TestCase):
             return cls.get("/v1/members")
 
     def setUp(self):
-        stalls.tolerate(self)
         self.changes = self.watcher.changes(updates=True)
         self.seen = []
 

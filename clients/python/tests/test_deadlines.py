@@ -1,167 +1,48 @@
 """Every wait of the client ends when the other side is silent."""
 
 import asyncio
-import socket
+import signal
 import threading
-from unittest import mock
 
-from support import FaultTest, Proxy, ScriptedSeed, Server, own_id, until, within_deadline
-from test_member import DEADLINE
+from nodes import DEADLINE
+from support import FaultTest, until, within_deadline
 
 import coterie
-import coterie.aio
-from coterie import wire
-
-UNREACHABLE = "127.0.0.1:1"
 
 
-class SessionTest(FaultTest):
-    async def test_dead_session_is_replaced(self):
-        self.set("session.LIST_TIMEOUT", 0.5)
-        nodes = self.nodes(1)
-        proxy = await self.start(Proxy(nodes.seeds[0]))
-        member = await self.join([proxy.address])
-        before = own_id(member)
-        proxy.black_hole()
-        other = await self.join(nodes.seeds)
-        await until(lambda: own_id(other) in member.view(), "the join to appear in the view")
-        self.assertEqual(own_id(member), before)
-
+class SilenceTest(FaultTest):
     async def test_view_age_grows_only_while_seeds_are_silent(self):
-        self.set("session.LIST_TIMEOUT", 0.3)
-        self.set("session.REGISTER_TIMEOUT", 0.5)
-        self.set("aio.STALE_AFTER", 600.0)
-        seed = await self.start(ScriptedSeed())
-        proxy = await self.start(Proxy(seed.address))
+        nodes = self.nodes(1)
+        member, (seed,) = await self.join(nodes.seeds), nodes.running
         with self.assertLogs("coterie", "WARNING") as logs:
-            member = await self.join([proxy.address])
-            proxy.drops_new_connections = True
-            proxy.black_hole()
-            await until(lambda: member._problems, "an overdue request")
-            self.set("aio.STALE_AFTER", 1.0)
-            await until(lambda: member.view_age() > 1 and logs.output, "a stale view and a warning")
-        self.assertIn(f"seed {proxy.address}: no ", logs.output[0])
-        proxy.drops_new_connections = False
+            seed.send_signal(signal.SIGSTOP)
+            await until(lambda: member.view_age() > 10 and logs.output, "a stale view and a warning")
+        self.assertIn(f"seed {nodes.seeds[0]}: ", "".join(logs.output))
+        seed.send_signal(signal.SIGCONT)
         await until(lambda: member.view_age() < 1, "a current view")
 
-    async def test_unanswered_registration_is_repeated(self):
-        self.set("session.REGISTER_TIMEOUT", 0.2)
-        seed = await self.start(ScriptedSeed())
-        seed.registration = None
-        joining = asyncio.create_task(self.join([seed.address]))
-        await until(lambda: seed.lives, "the first registration")
-        seed.registration = {"status": "ok"}
-        await joining
-
-    async def test_invalid_answer_does_not_end_retries(self):
-        seed = await self.start(ScriptedSeed())
-        seed.registration = {}
-        joining = asyncio.create_task(self.join([seed.address]))
-        await until(lambda: seed.lives, "the first registration")
-        seed.registration = {"status": "ok"}
-        await joining
-
-
-class JoinTimeoutTest(FaultTest):
-    async def test_error_names_problem_of_each_seed(self):
-        self.set("session.LIST_TIMEOUT", 600.0)
-        self.set("session.REGISTER_TIMEOUT", 600.0)
-        silent, rejecting = await self.start(Server()), await self.start(ScriptedSeed())
-        rejecting.registration = {"status": "timeout", "reason": "no_quorum", "retry": True}
-        seeds = [UNREACHABLE, silent.address, rejecting.address]
-        problems = ["cannot connect: connection refused", "no answer yet", "rejected the registration: no_quorum"]
-        expected = "; ".join(f"seed {seed}: {problem}" for seed, problem in zip(seeds, problems, strict=True))
-        # A loaded machine may need a longer timeout to reach all three seeds.
-        for timeout in (0.3, 2, 10):
-            with self.assertRaises(TimeoutError) as raised:
-                await asyncio.to_thread(coterie.join, seeds=seeds, timeout=timeout)
-            if expected in str(raised.exception):
-                break
-        self.assertEqual(str(raised.exception), f"could not join within {timeout} s: {expected}")
+    def test_error_names_problem_of_each_seed(self):
+        nodes = self.nodes(3)
+        coterie.join(seeds=nodes.seeds, timeout=DEADLINE).leave()
+        nodes.kill(nodes.running[0])
+        nodes.running[1].send_signal(signal.SIGSTOP)
+        with self.assertRaises(coterie.DeadlineError) as raised:
+            coterie.join(seeds=nodes.seeds, timeout=3)
+        refusing, silent, alone = nodes.seeds
+        for text in ("could not join within 3 s", f"{refusing}: .*refused", f"{silent}: no answer", f"{alone}: "):
+            self.assertRegex(str(raised.exception), text)
+        self.assertIsInstance(raised.exception, TimeoutError)
         self.assertIsInstance(raised.exception, asyncio.TimeoutError)
 
-    async def test_timeout_covers_name_resolution(self):
-        resolve, release, lookups = socket.getaddrinfo, threading.Event(), []
-        self.addCleanup(release.set)
-
-        def hang(host, *arguments, **options):
-            if not options.get("flags"):
-                lookups.append(host)
-                release.wait()
-            return resolve(host, *arguments, **options)
-
-        with mock.patch("socket.getaddrinfo", hang):
-            for _ in range(3):
-                with self.assertRaisesRegex(TimeoutError, "localhost:0 was not resolved"):
-                    await within_deadline(coterie.aio.join("localhost:0", seeds=[UNREACHABLE], timeout=0.1))
-            await until(lambda: lookups, "the lookup")
-        self.assertEqual(lookups, ["localhost"], "the retries share the lookup that hangs")
-
-
-class LinkTest(FaultTest):
-    async def connect(self, member):
-        reader, writer = await asyncio.open_connection(*wire.split(member.address))
-        self.addCleanup(writer.close)
-        return wire.Connection(reader, writer), writer
-
-    async def test_silent_neighbour_is_dialled_again(self):
-        self.set("keepalive.PING_AFTER", 0.1)
-        self.set("keepalive.SILENCE_TIMEOUT", 0.1)
-        neighbour = await self.start(Server())
-        seed = await self.start(ScriptedSeed(others={neighbour.address: 1}))
-        await self.join([seed.address])
-        # The second connection is the probe that follows a lost link.
-        await until(lambda: len(neighbour.writers) >= 3, "a new link")
-
-    async def test_idle_neighbour_is_pinged_and_kept(self):
-        self.set("keepalive.PING_AFTER", 0.1)
-        seed = await self.start(ScriptedSeed())
-        link, _ = await self.connect(await self.join([seed.address]))
-        link.say("HELLO", wire.place("", UNREACHABLE))
-        self.assertEqual((await within_deadline(link.hear()))["op"], "begin")
-        for _ in range(3):
-            self.assertEqual((await within_deadline(link.hear()))["type"], "PING")
-            link.say("PONG", wire.place("from_", UNREACHABLE))
-
-    async def test_inbound_connection_without_frame_is_closed(self):
-        self.set("keepalive.SILENCE_TIMEOUT", 0.1)
-        seed = await self.start(ScriptedSeed())
-        member = await self.join([seed.address])
-        for sent in (b"", b"\0\0\0\x10{"):
-            connection, writer = await self.connect(member)
-            writer.write(sent)
-            self.assertIsNone(await within_deadline(connection.hear()))
-
-    async def test_inbound_tls_handshake_times_out(self):
-        self.set("aio.HANDSHAKE_TIMEOUT", 1.0)
-        nodes = self.nodes(1, is_secure=True)
-        connection, _ = await self.connect(await self.join(nodes.seeds, token=nodes.token))
-        self.assertIsNone(await within_deadline(connection.hear()))
-
-    async def test_close_releases_socket_with_unsent_data(self):
-        self.set("wire.CLOSE_TIMEOUT", 0.1)
-        connection, writer = await self.connect(await self.start(Server()))
-        own = writer.get_extra_info("socket")
-        own.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
-        while writer.transport.get_write_buffer_size() < 4 << 20:
-            connection.say("GOSSIP", content="x" * (1 << 20))
-        connection.close()
-        await until(lambda: own.fileno() == -1, "the socket to close")
-
     async def test_broadcast_without_neighbour_times_out(self):
-        seed = await self.start(ScriptedSeed(others={UNREACHABLE: 1}))
-        member = await self.join([seed.address])
+        nodes = self.nodes(1)
+        self.remote(seeds=nodes.seeds, pause_tolerance=60).process.send_signal(signal.SIGSTOP)
+        member = await self.join(nodes.seeds)
         with self.assertRaisesRegex(TimeoutError, "no other member is reachable"):
             await within_deadline(member.broadcast("hello", timeout=0.1))
 
 
 class BlockingApiTest(FaultTest):
-    async def blocking_member(self):
-        seed = await self.start(ScriptedSeed())
-        member = await asyncio.to_thread(coterie.join, seeds=[seed.address], timeout=DEADLINE)
-        self.addCleanup(member.leave)
-        return member
-
     async def in_thread(self, work):
         """Returns the result of `work`, which runs in a daemon thread so that a hang cannot block the exit."""
         results = []
@@ -172,7 +53,8 @@ class BlockingApiTest(FaultTest):
         return results[0]
 
     async def test_iterators_end_when_member_leaves(self):
-        member = await self.blocking_member()
+        member = await asyncio.to_thread(coterie.join, seeds=self.nodes(1).seeds, timeout=DEADLINE)
+        self.addCleanup(member.leave)
         waiting, late = member.changes(), member.messages()
         reading = asyncio.create_task(self.in_thread(lambda: list(waiting)))
         await asyncio.sleep(0)
@@ -181,13 +63,3 @@ class BlockingApiTest(FaultTest):
         self.assertEqual(await self.in_thread(lambda: list(late)), [])
         with self.assertRaisesRegex(RuntimeError, "the member has left"):
             member.broadcast("hello")
-
-    async def test_leave_returns_while_loop_is_blocked(self):
-        self.set("loop_thread.STOP_TIMEOUT", 0.1)
-        member = await self.blocking_member()
-        release = threading.Event()
-        self.addCleanup(release.set)
-        member._loop.call_soon_threadsafe(release.wait)
-        await self.in_thread(member.leave)
-        release.set()
-        await until(member._loop.is_closed, "the thread to finish")

@@ -1,15 +1,11 @@
-"""Failing and stopped work against real seeds. test_failure_rules.py has the cases that depend on time."""
+"""Failing and stopped work against real seeds."""
 
-import asyncio
 import collections
 import contextlib
 import threading
 
+from nodes import DEADLINE
 from support import ClusterTest, FaultTest, until, wait_until
-from test_instance_rules import web
-from test_member import DEADLINE
-
-import coterie
 
 UNCAUGHT = """
 import sys, coterie
@@ -24,7 +20,7 @@ class BlockingTest(ClusterTest):
     seed_options = ("--lease", "60s")
 
     def ask(self, *command):
-        return self.nodes._ask(*command, "--config", str(self.nodes.config))
+        return self.nodes.ask(*command, "--config", str(self.nodes.config))
 
     def is_listed(self, group):
         """Returns whether the peer's seed lists a group, once it has no candidate."""
@@ -129,30 +125,3 @@ class AsyncioTest(FaultTest):
         await other.withdraw(DEADLINE)
         async with await candidacy.next(DEADLINE) as shard:
             self.assertEqual(shard.id, member.id())
-
-    async def test_unreachable_member_keeps_its_records_and_its_history(self):
-        nodes = self.nodes(1, seed_options=("--lease", "60s"))
-        member, reader = await self.join(nodes.seeds, leases=True), await self.join(nodes.seeds)
-        own, listener = member.id(), member._listener
-        await until(member.is_active, "a lease")
-        for name in "ab":
-            await member.register(web(name), DEADLINE)
-
-        def shows(*health):
-            return all([it.instance.health for it in one.catalog().endpoints("web")] == [*health] for one in both)
-
-        # The member keeps its session, but the probes of the seed are refused.
-        both = (member, reader)
-        listener.close()
-        reader._extension.sync.trusted()[0].connection.say(
-            "COTERIE_REPORT", coterie.signing.id_fields(own), cause="connection_lost"
-        )
-        await until(lambda: shows("unhealthy", "unhealthy"), "the mark")
-        await member.set_instance_health("a", "unhealthy", DEADLINE)
-        sequence = member._extension.instances.shown.sequence
-        host, port = coterie.wire.split(member.address)
-        server = await asyncio.start_server(member._accept, host, port)
-        self.addCleanup(server.close)
-        await until(lambda: shows("unhealthy", "healthy"), "the end of the mark")
-        self.assertEqual((member.id(), member.view().resets, reader.view().resets), (own, 0, 0))
-        self.assertEqual(member._extension.instances.shown.sequence, sequence)

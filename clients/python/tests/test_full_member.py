@@ -7,12 +7,11 @@ import dataclasses
 import json
 import pickle
 import signal
-import subprocess
 import time
 from pathlib import Path
 
-from support import ClusterTest, FaultTest, until, wait_until, within_deadline
-from test_member import DEADLINE, first
+from nodes import DEADLINE
+from support import ClusterTest, FaultTest, first, until, wait_until, web, within_deadline
 
 import coterie
 import coterie.aio
@@ -98,23 +97,25 @@ class FeatureTest(ClusterTest):
 
     def test_services_reach_python_and_rust(self):
         member, catalogs = self.join(), self.watcher.catalog_changes()
-        self.assertEqual(next(catalogs).names(), [])
-        member.advertise("web", 8080)
-        self.assertEqual(first(catalogs).available("web"), [coterie.Instance(member.id(), 8080, True, False)])
-        self.assertEqual([it.address for it in self.join().catalog().available("web")], ["127.0.0.1:8080"])
+        self.assertEqual(next(catalogs).endpoint_names(), [])
+        member.register(instance := coterie.ServiceInstance("web", 8080))
+        self.assertEqual(first(catalogs).available_endpoints("web"), [coterie.Endpoint(member.id(), instance)])
+        self.assertEqual([it.authority for it in self.join().catalog().available_endpoints("web")], ["127.0.0.1:8080"])
         wait_until(lambda: "web" in str(self.get("/v1/services")), "the Rust peer to follow")
-        member.set_healthy("web", False)
-        self.assertEqual((member.catalog().names(), member.catalog().available("web")), (["web"], []))
-        member.set_healthy("web", True)
+        member.set_instance_health("web", "unhealthy")
+        catalog = member.catalog()
+        self.assertEqual((catalog.endpoint_names(), catalog.available_endpoints("web")), (["web"], []))
+        member.set_instance_health("web", "healthy")
         member.set_draining(True)
-        self.assertEqual(member.catalog().instances("web"), [coterie.Instance(member.id(), 8080, True, True)])
+        (endpoint,) = member.catalog().endpoints("web")
+        self.assertEqual((endpoint.instance, endpoint.is_draining), (instance, True))
         member.set_draining(False)
-        member.withdraw("web")
-        self.assertEqual(member.catalog().names(), [])
-        member.advertise("api", 81)
-        wait_until(lambda: self.watcher.catalog().names() == ["api"], "the new service")
+        member.deregister("web")
+        self.assertEqual(member.catalog().endpoint_names(), [])
+        member.register(coterie.ServiceInstance("api", 81))
+        wait_until(lambda: self.watcher.catalog().endpoint_names() == ["api"], "the new service")
         member.leave()
-        wait_until(lambda: not self.watcher.catalog().names(), "the service to end with its member")
+        wait_until(lambda: not self.watcher.catalog().endpoint_names(), "the service to end with its member")
 
     def test_broadcast_directly_after_join_arrives(self):
         for _ in range(3):
@@ -128,7 +129,7 @@ class SecureFeatureTest(FeatureTest):
     is_secure = True
 
     def join(self, **options):
-        self.token = self.nodes._ask("token", "--key-file", next(Path(self.nodes.directory.name).glob("*.key")).name)
+        self.token = self.nodes.ask("token", "--key-file", next(Path(self.nodes.directory.name).glob("*.key")).name)
         return super().join(**options)
 
 
@@ -148,9 +149,6 @@ class ArgumentTest(ClusterTest):
             (lambda: member.set_tags({"k": "v" * 16382}), ValueError, "16385 bytes: the limit is 16384"),
             (lambda: member.election("a b"), ValueError, "invalid election name 'a b': use 1 to 63"),
             (lambda: member.shards(256), TypeError, "pass a `coterie.Shards`"),
-            (lambda: member.advertise("Web", 80), ValueError, "invalid service name 'Web'"),
-            (lambda: member.advertise("web", 0), ValueError, "invalid port 0"),
-            (lambda: member.set_healthy("web", True), ValueError, "call `advertise` first"),
             (member.is_active, coterie.UnsupportedError, "pass `leases=True` to `join`"),
         ]:
             with self.subTest(text), self.assertRaisesRegex(kind, text):
@@ -161,37 +159,17 @@ class ArgumentTest(ClusterTest):
         member = self.join(leases=True)
         self.assertEqual((member.is_active(), member.active_until(), member.inactive()), (False, None, True))
 
-    def test_campaigns_and_services_are_limited(self):
+    def test_campaigns_are_limited(self):
         async def exceed():
             async with await coterie.aio.join(seeds=self.nodes.seeds, timeout=DEADLINE) as member:
                 await asyncio.gather(*(member.election(f"e{n}").campaign(DEADLINE) for n in range(32)))
                 with self.assertRaisesRegex(coterie.RejectedError, "maximum of 32 campaigns"):
                     await member.election("another").campaign(DEADLINE)
-                await asyncio.gather(*(member.advertise(f"s{n}", 80) for n in range(32)))
-                with self.assertRaisesRegex(ValueError, "at most 32 services"):
-                    await member.advertise("another", 80)
 
         asyncio.run(exceed())
 
 
 class SeedFaultTest(FaultTest):
-    async def test_successor_of_an_early_loss_waits_for_the_resignation(self):
-        nodes = self.nodes(1, seed_options=("--lease", "60s"))
-        member, other = await self.join(nodes.seeds, leases=True), await self.join(nodes.seeds, leases=True)
-        leadership = await member.election("jobs").campaign(DEADLINE)
-        successor = asyncio.ensure_future(other.election("jobs").campaign(DEADLINE))
-        self.addCleanup(successor.cancel)
-        # A change of the seeds can end a lease in the same way.
-        member._extension.lease.clear()
-        member._extension.poll()
-        self.assertEqual(await leadership.lost(DEADLINE), "lease_lapsed")
-        # A withdrawal would commit before these.
-        for turn in "ab":
-            await member.set_tags({"turn": turn}, DEADLINE)
-        self.assertEqual(member._extension.elections.leader("jobs"), coterie.Leader(leadership.id, leadership.token))
-        await leadership.resign()
-        self.assertGreater((await successor).token, leadership.token)
-
     async def test_lease_and_leadership_need_a_majority(self):
         nodes = self.nodes(3, seed_options=("--lease", "1s"))
         member = await self.join(nodes.seeds, leases=True)
@@ -216,7 +194,7 @@ class SeedFaultTest(FaultTest):
         one, other = await self.join(nodes.seeds), await self.join(nodes.seeds)
         async with await one.election("jobs").campaign(DEADLINE):
             waiting = asyncio.create_task(other.election("jobs").campaign())
-            await until(lambda: other._extension.elections.confirmed, "the campaign to commit")
+            await asyncio.to_thread(wait_until, lambda: other.address in nodes.ask("elections"), "the campaign")
             waiting.cancel()
         self.assertEqual((await one.election("jobs").campaign(DEADLINE)).id, one.id())
 
@@ -224,12 +202,14 @@ class SeedFaultTest(FaultTest):
         nodes = self.nodes(1)
         peer = nodes.peer()
         member = await self.join(nodes.seeds)
-        await until(lambda: member._links and len(member.view()) == 2, "a link with the peer")
+        await until(lambda: len(member.view()) == 2, "the peer")
+        # A broadcast waits for a neighbour.
+        await member.broadcast("hello", DEADLINE)
         changes = member.changes()
         peer.send_signal(signal.SIGSTOP)
         death = await within_deadline(anext(changes))
         self.assertEqual((death.what, death.certainty), ("died", "silent"))
-        evidence = await asyncio.to_thread(nodes._ask, "explain", death.member.address, "--config", str(nodes.config))
+        evidence = await asyncio.to_thread(nodes.ask, "explain", death.member.address, "--config", str(nodes.config))
         self.assertIn(member.address, evidence)
 
     async def test_older_seeds_give_basic_member_and_clear_errors(self):
@@ -248,39 +228,34 @@ class SeedFaultTest(FaultTest):
         nodes = self.nodes(1, seed_options=("--max-cluster-version", "3"))
         member = await self.join(nodes.seeds)
         own, seed = member.id(), nodes.running[0]
-        seed.kill()
-        seed.wait()
-        arguments = [argument for argument in seed.args if argument not in ("--max-cluster-version", "3")]
-        nodes.running = [subprocess.Popen(arguments, stdout=subprocess.DEVNULL, cwd=nodes.directory.name)]
+        nodes.restart(seed, without=("--max-cluster-version", "3"))
         await until(lambda: member.view().cluster, "an extended session")
         await member.set_tags({"role": "worker"})
         with self.assertRaisesRegex(coterie.UnsupportedError, "coterie upgrade"):
-            await member.advertise("web", 80)
-        await asyncio.to_thread(nodes._ask, "upgrade", "--config", str(nodes.config))
-        await member.advertise("web", 80)
+            await member.register(web("a"))
+        await asyncio.to_thread(nodes.ask, "upgrade", "--config", str(nodes.config))
+        await member.register(web("a"))
         self.assertEqual(member.id(), own)
 
     async def test_member_uses_added_seeds(self):
         nodes = self.nodes(1, seed_options=("--lease", "1s"))
         member = await self.join(nodes.seeds, leases=True)
-        port = nodes._reserve_port()
-        await asyncio.to_thread(nodes._ask, "seed-add", f"127.0.0.1:{port}", "--config", str(nodes.config))
+        port = nodes.reserve_port()
+        await asyncio.to_thread(nodes.ask, "seed-add", f"127.0.0.1:{port}", "--config", str(nodes.config))
         nodes.config.write_text(f"{nodes.config.read_text()}\n127.0.0.1,{port}")
-        nodes.running.append(nodes._run("seed", port, "--lease", "1s"))
+        nodes.run("seed", port, "--lease", "1s")
+        await asyncio.to_thread(wait_until, lambda: nodes.voters() == 2, "the second voter")
         # A majority of two seeds is both of them.
-        await until(lambda: len(member._extension.sync.trusted()) == 2 and member.is_active(), "grants of both seeds")
+        now = time.monotonic()
+        await until(lambda: (member.active_until() or 0) > now + 3, "grants of both seeds")
 
     async def test_member_stays_in_recovered_cluster_without_its_leadership(self):
-        self.set("clusters.FOLLOW_AFTER", 0)
         nodes = self.nodes(1)
         member = await self.join(nodes.seeds, tags={"role": "worker"})
         leadership = await member.election("jobs").campaign(DEADLINE)
         own, cluster, seed = member.id(), member.view().cluster, nodes.running[0]
-        seed.kill()
-        seed.wait()
-        arguments = [*seed.args, "--force-new-cluster", cluster[:4]]
         with self.assertLogs("coterie", "WARNING"):
-            nodes.running = [subprocess.Popen(arguments, stdout=subprocess.DEVNULL, cwd=nodes.directory.name)]
+            nodes.restart(seed, "--force-new-cluster", cluster[:4])
             self.assertEqual(await leadership.lost(DEADLINE), "cluster_changed")
         self.assertGreater((await member.election("jobs").campaign(DEADLINE)).token, leadership.token)
         self.assertNotEqual(member.view().cluster, cluster)

@@ -2,8 +2,8 @@
 
 import re
 
+from nodes import DEADLINE, ROOT
 from support import ClusterTest
-from test_member import DEADLINE, ROOT
 
 JOINS_WITH_FULL_POOL = """
 import gevent.monkey

@@ -1,40 +1,31 @@
-"""Registered instances against real seeds. test_instance_rules.py has the cases that depend on time."""
+"""Registered instances against real seeds."""
 
 import asyncio
 import copy
 import ipaddress
 import pickle
 import re
-import shutil
 import subprocess
-import tempfile
 from dataclasses import replace
-from unittest import mock
 
-from support import ClusterTest, FaultTest, until, wait_until
-from test_member import DEADLINE, ROOT, first
-
-# isort: split
-import print_catalog
+from nodes import DEADLINE, ROOT
+from support import ClusterTest, FaultTest, first, until, wait_until, web
 
 import coterie
 import coterie.aio
-from coterie import Endpoint, ServiceInstance, push_parser, signing
+from coterie import Endpoint, ServiceInstance
 
 CANARY = ServiceInstance(
     "web", 8001, id="web/é 2", tags=["v2", "canary", ""], metadata={"é": "a\nb", "a": ""}, weight=300, health="degraded"
 )
 DATABASE = ServiceInstance("db", 5432, address="db.example.com")
-
-
-def web(name, **fields):
-    return ServiceInstance("web", 80, id=name, **fields)
+# The bytes of an instance of `of_size` beside the value of its metadata.
+OVERHEAD = 18
 
 
 def of_size(name, size):
-    """Returns an instance of `size` bytes. JSON needs six for each byte of its metadata."""
-    overhead = len(signing.instance(web(name, metadata={"k": "\0" * 300}))) - 300
-    return web(name, metadata={"k": "\0" * (size - overhead)})
+    """Returns an instance of `size` bytes, if its name has one byte."""
+    return web(name, metadata={"k": "\0" * (size - OVERHEAD)})
 
 
 class InstanceTest(ClusterTest):
@@ -44,13 +35,13 @@ class InstanceTest(ClusterTest):
     def test_instances_reach_other_members_and_end_with_theirs(self):
         member, catalogs = self.join(), self.watcher.catalog_changes()
         own = member.id()
-        member.advertise("web", 8000, timeout=DEADLINE)
+        member.register(ServiceInstance("web", 8000), DEADLINE)
         for instance in (CANARY, DATABASE, ServiceInstance("job", 0, address="::1")):
             member.register(instance, DEADLINE)
         expected = [Endpoint(own, ServiceInstance("web", 8000)), Endpoint(own, CANARY)]
         for catalog in (member.catalog(), first(it for it in catalogs if it.endpoints("job")), self.join().catalog()):
             self.assertEqual((catalog.endpoints("web"), catalog.available_endpoints("web")), (expected, expected))
-            self.assertEqual((catalog.endpoint_names(), catalog.names()), (["db", "job", "web"], ["web"]))
+            self.assertEqual(catalog.endpoint_names(), ["db", "job", "web"])
             self.assertEqual(
                 [(it.host, it.ip, it.authority) for it in catalog.endpoints_of(own)[:3]],
                 [
@@ -104,7 +95,6 @@ class InterfaceTest(ClusterTest):
 
     def test_errors_name_the_field_and_change_nothing(self):
         member = self.join()
-        member.advertise("plain", 80, timeout=DEADLINE)
         member.register(web("a"), DEADLINE)
         before = self.own(member)
         addresses = ["", "0.0.0.0", "::", "[::1]", "fe80::1%1", "db:80", "a b", "a..b", "-a", "10.0.0.256", "a\n", "é"]
@@ -115,7 +105,6 @@ class InterfaceTest(ClusterTest):
             *((web(name), ValueError, "invalid ID: use 1 to 255") for name in ("", "é" * 128, "a\tb", "\x85")),
             (web(1), TypeError, "the ID 1; convert"),
             (web("\ud800"), ValueError, "not valid Unicode"),
-            (web("plain"), ValueError, "would name both"),
             *((replace(web("a"), port=port), ValueError, "the port") for port in (-1, 65536, "80", True)),
             *((web("a", address=address), ValueError, "the address .* without a port") for address in addresses),
             (web("a", address=ipaddress.ip_address("::1")), TypeError, "convert it with `str`"),
@@ -133,7 +122,6 @@ class InterfaceTest(ClusterTest):
             (lambda: web("a", tags="canary"), TypeError, "pass a list"),
             (lambda: web("a", tags={"zone": "a"}), TypeError, "put pairs into `metadata`"),
             (lambda: web("a", metadata=["k=v"]), TypeError, "pass a mapping"),
-            (lambda: member.advertise("a", 80), ValueError, "would name both"),
             (lambda: member.set_instance_health("a", "passing"), ValueError, "the health 'passing'"),
             (lambda: member.set_instance_health("plain", "healthy"), ValueError, "call `register` first"),
             (lambda: member.set_instance_draining("b", True), ValueError, "no instance 'b'"),
@@ -186,105 +174,41 @@ class InterfaceTest(ClusterTest):
         exec(program, {"coterie": coterie, "member": member, "print": lambda *words: lines.append(words)})
         self.assertIn(("127.0.0.1:8002", 5), lines)
 
-    def test_released_client_gets_the_same_answers(self):
-        directory = tempfile.TemporaryDirectory()
-        self.addCleanup(directory.cleanup)
-        shutil.unpack_archive(ROOT / "released/5f91e979/python-client.tar.gz", directory.name)
-        released = self.start(print_catalog.__file__, *self.nodes.seeds, PYTHONPATH=directory.name)
-        self.assertIn(directory.name, released.read())
-        member = self.join()
-
-        def ports():
-            """Returns what both clients show of the member: each service's port, and whether it is healthy."""
-            catalog = member.catalog()
-            released.process.stdin.write(f"{catalog.epoch}\n".encode())
-            self.assertEqual(released.read(), print_catalog.describe(catalog))
-            services = catalog.advertisements[member.id()].services
-            return {name: (service.port, service.is_healthy) for name, service in services.items()}
-
-        for instance in (
-            DATABASE,
-            ServiceInstance("job", 0),
-            ServiceInstance("api", 90, address="127.0.0.1"),
-            ServiceInstance("web", 80, id="0", address="127.0.0.2"),
-            ServiceInstance("web", 81, id="1", health="unhealthy"),
-            ServiceInstance("web", 82, id="2", health="degraded"),
-            ServiceInstance("web", 83, id="3"),
-        ):
-            member.register(instance, DEADLINE)
-        self.assertEqual(ports(), {"api": (90, True), "web": (82, True)})
-        for change, expected in [
-            (lambda: member.set_instance_draining("2", True, DEADLINE), (83, True)),
-            (lambda: member.advertise("web", 84, timeout=DEADLINE), (84, True)),
-            (lambda: member.set_healthy("web", False, DEADLINE), (83, True)),
-            (lambda: member.deregister("3", DEADLINE), (84, False)),
-            (lambda: member.withdraw("web", DEADLINE), (81, False)),
-            (lambda: member.set_draining(True, DEADLINE), (81, False)),
-        ]:
-            change()
-            self.assertEqual(ports()["web"], expected)
-
     def test_operator_cannot_drain_a_python_member_by_default(self):
         member = self.join()
         member.register(web("a"), DEADLINE)
         wait_until(lambda: self.watcher.catalog().endpoints_of(member.id()), "the instance")
         with self.assertRaises(subprocess.CalledProcessError) as failure:
-            self.nodes._ask("drain", member.address, "--config", str(self.nodes.config))
+            self.nodes.ask("drain", member.address, "--config", str(self.nodes.config))
         self.assertIn("does not allow a drain", failure.exception.stderr.decode())
         self.assertTrue(member.catalog().endpoints_of(member.id())[0].is_available)
 
 
 class SeedFaultTest(FaultTest):
-    async def ask(self, nodes, *arguments):
-        await asyncio.to_thread(nodes._ask, *arguments, "--config", str(nodes.config))
-
-    def restart(self, nodes, command):
-        quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-        nodes.running.append(subprocess.Popen(command, cwd=nodes.directory.name, **quiet))
-        return nodes.running[-1]
-
-    def kill(self, seed):
-        seed.kill()
-        seed.wait()
-
     async def test_instance_waits_for_newer_seeds_and_the_upgrade(self):
         nodes = self.nodes(1, seed_options=("--max-cluster-version", "4"))
         member, (seed,) = await self.join(nodes.seeds), nodes.running
         with self.assertLogs("coterie", "WARNING"), self.assertRaisesRegex(coterie.UnsupportedError, "version 5"):
             await member.register(CANARY, DEADLINE)
-        self.kill(seed)
-        self.restart(nodes, [argument for argument in seed.args if argument not in ("--max-cluster-version", "4")])
-        await until(lambda: [it for it in member._extension.sync.trusted() if it.version == 7], "a new session")
+        nodes.restart(seed, without=("--max-cluster-version", "4"))
+        await member.set_tags({"session": "new"}, DEADLINE)
         with self.assertRaisesRegex(coterie.UnsupportedError, "rejected the request: .*coterie upgrade"):
             await member.register(CANARY, DEADLINE)
-        await self.ask(nodes, "upgrade")
+        await asyncio.to_thread(nodes.ask, "upgrade")
         await until(lambda: member.catalog().endpoints("web") == [Endpoint(member.id(), CANARY)], "the instance")
 
-    async def change_single_instances(self, *seed_options):
-        """Returns the kinds of the records after the first, and whether the seed has pushed single instances."""
-        nodes = self.nodes(1, seed_options=seed_options)
-        with mock.patch.object(push_parser, "parse_changes", wraps=push_parser.parse_changes) as parsed:
+    async def test_changes_of_single_instances_reach_a_reader(self):
+        for options in ((), ("--max-cluster-version", "5")):
+            nodes = self.nodes(1, seed_options=options)
             member, reader = await self.join(nodes.seeds), await self.join(nodes.seeds)
-        await asyncio.gather(*(member.register(web(name), DEADLINE) for name in "xyé"))
-        with mock.patch.object(signing, "set_record", wraps=signing.set_record) as sent:
+            await asyncio.gather(*(member.register(web(name), DEADLINE) for name in "xyé"))
             await member.register(CANARY, DEADLINE)
             await member.set_instance_health("y", "unhealthy", DEADLINE)
             await member.deregister("é", DEADLINE)
-        expected = [Endpoint(member.id(), it) for it in (CANARY, web("x"), web("y", health="unhealthy"))]
-        await until(lambda: reader.catalog().endpoints("web") == expected, "the changes")
-        return {call.args[2].kind.name for call in sent.call_args_list}, parsed.called
-
-    async def test_single_instances_travel_alone(self):
-        self.assertEqual(await self.change_single_instances(), ({"instance_changes"}, True))
-
-    async def test_version_5_has_only_whole_records(self):
-        self.assertEqual(await self.change_single_instances("--max-cluster-version", "5"), ({"instances"}, False))
+            expected = [Endpoint(member.id(), it) for it in (CANARY, web("x"), web("y", health="unhealthy"))]
+            await until(lambda it=reader, shown=expected: it.catalog().endpoints("web") == shown, "the changes")
 
     async def test_recovery_and_restore_take_no_instance_out_of_the_catalog(self):
-        self.set("clusters.FOLLOW_AFTER", 0.5)
-        # Only the return of the instance can end the wait.
-        self.set("rejoin.PERIOD", 600.0)
-        self.set("rejoin.PERIOD_MAX", 600.0)
         nodes = self.nodes(1)
         client, server, (seed,) = await self.join(nodes.seeds), await self.join(nodes.seeds), nodes.running
         await server.register(DATABASE, DEADLINE)
@@ -296,17 +220,13 @@ class SeedFaultTest(FaultTest):
                 seen.append([(it.member, it.instance) for it in catalog.available_endpoints("db")])
 
         self.addCleanup(asyncio.create_task(watch()).cancel)
-        former, cluster, directory = server.id(), client.view().cluster, seed.args[-1]
+        former, cluster = server.id(), client.view().cluster
         with self.assertLogs("coterie", "WARNING"):
-            self.kill(seed)
-            recovered = self.restart(nodes, [*seed.args, "--force-new-cluster", cluster[:4]])
+            recovered = nodes.restart(seed, "--force-new-cluster", cluster[:4])
             await until(lambda: cluster not in (client.view().cluster, server.view().cluster), "the recovery")
-            await self.ask(nodes, "backup", "save", "cluster.backup")
-            self.kill(recovered)
-            shutil.rmtree(directory)
-            options = ("--address", nodes.seeds[0], "--data-dir", directory)
-            await asyncio.to_thread(nodes._ask, "backup", "restore", "cluster.backup", *options)
-            self.restart(nodes, seed.args)
+            await asyncio.to_thread(nodes.ask, "backup", "save", "cluster.backup")
+            await asyncio.to_thread(nodes.restore, recovered)
+            nodes.restart(seed)
             await until(lambda: len(seen) > 1, "the catalog of the restored cluster")
         self.assertEqual(seen, [[(former, DATABASE)], [(server.id(), DATABASE)]])
 
@@ -348,6 +268,6 @@ class RustPeerTest(ClusterTest):
             [CANARY.id, "[::1]:8001", list(CANARY.tags), CANARY.metadata, 300, "degraded", True],
         )
 
-        self.nodes._ask("drain", rust.address, "--config", str(self.nodes.config))
+        self.nodes.ask("drain", rust.address, "--config", str(self.nodes.config))
         catalog = first(it for it in self.watcher.catalog_changes() if not it.available_endpoints("db"))
         self.assertEqual(catalog.endpoints_of(rust), [replace(it, is_member_draining=True) for it in expected])

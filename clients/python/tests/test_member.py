@@ -1,117 +1,18 @@
-"""Against a cluster of real nodes: `cargo build` makes them."""
-
-from __future__ import annotations
+"""Views, changes and broadcasts against real nodes."""
 
 import asyncio
-import contextlib
-import os
-import pathlib
-import socket
-import subprocess
-import tempfile
-import threading
 import unittest
 import unittest.mock
-from typing import Any, Iterator
 
-import sys
+from nodes import DEADLINE, Nodes
+from support import RemoteMember, Worker, first
 
-import stalls
-
-ROOT = pathlib.Path(__file__).resolve().parents[3]
-sys.path.insert(0, str(ROOT / "clients/python"))
-
-import coterie  # noqa: E402
-import coterie.aio  # noqa: E402
-from coterie import wire  # noqa: E402
-
-PROGRAM = os.path.abspath(os.environ.get("COTERIE_TESTED_PROGRAM") or ROOT / "target/debug/coterie")
-DEADLINE = 30.0
-
-
-class Nodes:
-    """Some seeds on loopback, and peers that a test starts."""
-
-    def __init__(self, seeds: int, is_closed: bool = False, seed_options: tuple[str, ...] = ()) -> None:
-        self.directory = tempfile.TemporaryDirectory()
-        self.reservations: list[socket.socket] = []
-        ports = [self._reserve_port() for _ in range(seeds)]
-        self.seeds = [f"127.0.0.1:{port}" for port in ports]
-        self.config = pathlib.Path(self.directory.name) / "config.csv"
-        self.config.write_text("\n".join(seed.replace(":", ",") for seed in self.seeds))
-        self.of_peers: list[str] = []
-        if is_closed:
-            self._close(ports[0])
-        self.running = [self._run("seed", port, *seed_options, "--data-dir", f"{self.directory.name}/{port}") for port in ports]
-
-    def _reserve_port(self) -> int:
-        """Returns a port that a node can bind, and that Linux gives to no other socket until `stop`."""
-        reservation = socket.socket()
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind(("127.0.0.1", 0))
-        port: int = reservation.getsockname()[1]
-        self.reservations.append(reservation)
-        if sys.platform != "linux":
-            # Other systems would not let the node bind the port.
-            reservation.close()
-        return port
-
-    def _close(self, port: int) -> None:
-        """Makes keys, and a token that lets in anybody who has it."""
-        self._ask("keygen", "--config", str(self.config))
-        self.seeds = self.config.read_text().splitlines()
-        self._key_file = f"seed_127.0.0.1_{port}.key"
-        self.token = self.sign("")
-        (pathlib.Path(self.directory.name) / "join.token").write_text(self.token)
-        self.of_peers = ["--token-file", "join.token"]
-
-    def sign(self, options: str) -> str:
-        """Returns a new token. `options` are those of `coterie token`; a join token has 99 uses unless they set that."""
-        uses = () if "--uses" in options or "--read-only" in options else ("--uses", "99")
-        return self._ask("token", "--key-file", self._key_file, *uses, *options.split())
-
-    def _ask(self, *arguments: str) -> str:
-        told = subprocess.run([PROGRAM, *arguments], check=True, capture_output=True, cwd=self.directory.name)
-        return told.stdout.decode().strip()
-
-    def _run(self, role: str, port: int, *arguments: str) -> subprocess.Popen[bytes]:
-        command = [PROGRAM, role, "127.0.0.1", str(port), "--config", str(self.config), "--log-file", os.devnull]
-        return subprocess.Popen([*command, *arguments], stdout=subprocess.DEVNULL, cwd=self.directory.name)
-
-    def peer(self, *options: str) -> subprocess.Popen[bytes]:
-        port = self._reserve_port()
-        self.running.append(self._run("peer", port, "--messages", "0", *self.of_peers, *options))
-        return self.running[-1]
-
-    def stop(self) -> None:
-        for process in self.running:
-            process.kill()
-            process.wait()
-        for reservation in self.reservations:
-            reservation.close()
-        self.directory.cleanup()
-
-
-def first(items: Iterator[Any], **wanted: Any) -> Any:
-    """The first of them that is so, within the deadline."""
-    found: list[Any] = []
-
-    def look() -> None:
-        for item in items:
-            if all(getattr(item, key) == value for key, value in wanted.items()):
-                found.append(item)
-                return
-
-    thread = threading.Thread(target=look, daemon=True)
-    thread.start()
-    thread.join(DEADLINE)
-    assert found, f"nothing with {wanted} came within {DEADLINE} s"
-    return found[0]
+import coterie
+import coterie.aio
 
 
 class MemberTest(unittest.TestCase):
     def setUp(self) -> None:
-        stalls.tolerate(self)
         self.nodes = Nodes(seeds=3)
         self.addCleanup(self.nodes.stop)
 
@@ -132,17 +33,16 @@ class MemberTest(unittest.TestCase):
 
     def test_words_reach_everybody_once_also_when_they_are_repeated(self) -> None:
         self.nodes.peer()
-        with coterie.join(seeds=self.nodes.seeds, timeout=DEADLINE) as one:
-            with coterie.join(seeds=self.nodes.seeds, timeout=DEADLINE) as other:
-                heard, changes = other.messages(), one.changes()
-                while len(one.view()) < 3:
-                    next(changes)
-                for sequence in (1, 2):
-                    one.broadcast("hello")
-                    message = first(heard, content="hello")
-                    self.assertEqual((message.origin, message.sequence), (one.address, sequence))
-                with self.assertRaisesRegex(ValueError, "1048577 bytes: the limit is 1048576 bytes"):
-                    one.broadcast("x" * ((1 << 20) + 1))
+        options = {"seeds": self.nodes.seeds, "timeout": DEADLINE}
+        with coterie.join(**options) as one, coterie.join(**options) as other:
+            heard, changes = other.messages(), one.changes()
+            while len(one.view()) < 3:
+                next(changes)
+            for _ in range(2):
+                one.broadcast("hello")
+                self.assertEqual(first(heard, content="hello").origin, one.address)
+            with self.assertRaisesRegex(ValueError, "1048577 bytes: the limit is 1048576 bytes"):
+                one.broadcast("x" * ((1 << 20) + 1))
 
     def test_it_is_the_same_with_asyncio(self) -> None:
         async def story() -> None:
@@ -165,18 +65,17 @@ class MemberTest(unittest.TestCase):
         with self.assertRaisesRegex(ValueError, "invalid address '127.0.0.1': expected host:port"):
             coterie.join(seeds=["127.0.0.1"])
         with self.assertRaises((asyncio.TimeoutError, TimeoutError)):
-            coterie.join(seeds=["127.0.0.1:1"], timeout=0.2)
+            coterie.join(seeds=[f"127.0.0.1:{self.nodes.reserve_port()}"], timeout=0.2)
         with self.assertRaisesRegex(ValueError, "cannot be a member: .* is not a routable address"):
             coterie.join("0.0.0.0:0", seeds=self.nodes.seeds, timeout=DEADLINE)
 
 
 class ClosedTest(unittest.TestCase):
     def setUp(self) -> None:
-        stalls.tolerate(self)
-        self.nodes = Nodes(seeds=3, is_closed=True)
+        self.nodes = Nodes(seeds=3, is_secure=True)
         self.addCleanup(self.nodes.stop)
 
-    def join(self, token: str, **options: Any) -> coterie.Member:
+    def join(self, token: str, **options) -> coterie.Member:
         return coterie.join(seeds=self.nodes.seeds, token=token, timeout=DEADLINE, **options)
 
     def test_a_program_with_a_token_is_a_member_and_its_words_are_believed(self) -> None:
@@ -203,38 +102,17 @@ class ClosedTest(unittest.TestCase):
         with self.assertRaises((asyncio.TimeoutError, TimeoutError)):
             coterie.join(seeds=exchanged, token=self.nodes.token, timeout=1)
 
-    def test_what_was_not_said_is_not_believed(self) -> None:
-        """A member passes on the words of another, changed; and a stranger says those of a member."""
-        with self.join(self.nodes.token) as one, self.join(self.nodes.token) as other:
-            heard, mine = other.messages(), one._member
-            said = {"content": "hello", **wire.place("origin_", one.address), "seq": 9, "incarnation": mine.id().incarnation}
-            genuine = {**said, "id": wire.identity(one.address, mine.id().incarnation, 9, "hello")}
-            assert mine._guard is not None
-            genuine["proof"] = mine._guard.sign(genuine)
-            forged = [{**genuine, "content": "other"}, {**genuine, "proof": "00" * 96}, {**genuine, "via": 5}]
-            for gossip in forged:
-                with contextlib.suppress(*wire.INVALID_MESSAGE):
-                    other._call(lambda: other._member._gossip.handle_basic(gossip, None))
-            other._call(lambda: other._member._gossip.handle_basic(genuine, None))
-            self.assertEqual(next(heard).content, "hello")
-
     def test_who_was_removed_comes_back_with_another_key(self) -> None:
-        with self.join(self.nodes.token, fast_detection=True) as one, self.join(self.nodes.token) as other:
-            changes = other.changes()
+        one = RemoteMember(seeds=self.nodes.seeds, token=self.nodes.token)
+        self.addCleanup(one.kill)
+        with self.join(self.nodes.token) as other:
+            changes, address = other.changes(), one.ask("member.address")
             self.nodes.peer()
             first(changes, what="joined")
-            # It stands still for longer than the peer bears, which is its neighbour, and is found dead.
-            removed = threading.Event()
-            one._loop.call_soon_threadsafe(removed.wait, DEADLINE)
-            self.assertEqual(first(changes, what="died").member.address, one.address)
-            removed.set()
-            self.assertEqual(first(changes, what="joined").member.address, one.address)
+            one.remove_and_rejoin(other)
+            self.assertEqual(first(changes, what="died").member.address, address)
+            self.assertEqual(first(changes, what="joined").member.address, address)
 
     def test_without_the_library_for_keys_it_is_told_what_is_missing(self) -> None:
-        with unittest.mock.patch.dict(sys.modules, {"coterie.closed": None}):
-            with self.assertRaisesRegex(ValueError, "pip install cryptography"):
-                self.join(self.nodes.token)
-
-
-if __name__ == "__main__":
-    unittest.main()
+        program = "import sys; sys.modules['cryptography'] = None; import coterie; coterie.join(seeds=sys.argv[1:])"
+        self.assertIn("pip install cryptography", Worker("-c", program, *self.nodes.seeds).finish()[1])

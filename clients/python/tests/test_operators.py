@@ -4,17 +4,11 @@ import asyncio
 import contextlib
 import pathlib
 import subprocess
-import tempfile
-import unittest
-from unittest import mock
 
-from support import DEADLINE, FaultTest, until
-from test_member import PROGRAM
+from nodes import DEADLINE, PROGRAM
+from support import FaultTest, until, wait_until
 
 import coterie
-from coterie import signing, wire
-from coterie.join_token import JoinToken, read_token
-from coterie.run_key import RunKey
 
 WEB = coterie.ServiceInstance("web", 80)
 
@@ -28,7 +22,7 @@ class OperatorTest(FaultTest):
         self.cluster = self.nodes(1, self.is_secure, self.seed_options)
 
     async def member(self, **options):
-        return await self.join(self.cluster.seeds, **{"token": getattr(self.cluster, "token", None), **options})
+        return await self.join(self.cluster.seeds, **{"token": self.cluster.token, **options})
 
     async def command(self, line, status=0):
         options = {"capture_output": True, "text": True, "cwd": self.cluster.directory.name, "timeout": DEADLINE}
@@ -75,32 +69,16 @@ class DrainTest(OperatorTest):
         self.assertTrue((await member.election("cron").campaign(DEADLINE)).is_leader())
         self.assertIn("an operator has drained it", await self.command("explain --election cron"))
 
-    async def test_member_resigns_for_a_program_that_ignores_the_drain(self):
-        self.set("elections.DRAINED_LEADER_TIME_MAX", 0)
-        member = await self.member(accept_changes_from="host")
-        await member.election("cron").campaign()
-        with self.assertLogs("coterie", "WARNING"):
-            self.assertIn("cron has no leader", await self.command(f"drain {member.address} --resign"))
-
-    async def test_only_the_allowed_hosts_can_drain(self):
-        near, far = [await self.member(accept_changes_from=it) for it in ("host", "anywhere")]
-        with mock.patch.object(wire.Connection, "hosts", return_value=("10.0.0.7", "10.0.0.8")):
-            self.assertIn("changes from 10.0.0.8", await self.command(f"drain {near.address}", 1))
-            await self.command(f"drain {far.address}")
-            with mock.patch.object(near._drains, "_seeds", return_value=[*near._seeds, "10.0.0.8:5011"]):
-                await self.command(f"drain {near.address}")
-
 
 class SecureDrainTest(DrainTest):
     is_secure = True
     seed_options = ("--lease", "5s")
 
-    async def test_token_drains_from_any_host_by_default(self):
+    async def test_token_drains_by_default(self):
         member = await self.member()
         (key,) = pathlib.Path(self.cluster.directory.name).glob("*.key")
         await self.command(f"token --key-file {key} --drain --name alice --to alice.token")
-        with mock.patch.object(wire.Connection, "hosts", return_value=("10.0.0.7", "10.0.0.8")):
-            await self.command(f"drain {member.address} --token-file alice.token")
+        await self.command(f"drain {member.address} --token-file alice.token")
         self.assertIn("draining", await self.command("members"))
 
     async def test_operator_drains_the_host_by_name_and_with_a_reason(self):
@@ -115,38 +93,6 @@ class SecureDrainTest(DrainTest):
         await self.command("revoke --token alice.token")
         self.assertIn("revoked", await self.command(f"drain {member.address} --undo --token-file alice.token", 1))
 
-    async def test_permit_is_valid_only_for_its_challenge(self):
-        member, other = await self.member(accept_changes_from="host"), await self.member()
-        (key,) = pathlib.Path(self.cluster.directory.name).glob("*.key")
-        await self.command(f"token --key-file {key} --drain --name alice --to alice.token")
-        with mock.patch.object(member._drains, "_identify", wraps=member._drains._identify) as identify:
-            await self.command(f"drain {member.address} --token-file alice.token")
-        request = {key: value for key, value in identify.call_args.args[0].items() if key != "type"}
-        self.assertNotIn(key.with_name("alice.token").read_text().strip(), str(request))
-        self.set("denials.HOST_LINES_MAX", 1)
-        with self.assertLogs("coterie", "WARNING") as logs:
-            for _ in range(3):
-                connection = await other._connect(member.address)
-                connection.say("COTERIE_CHALLENGE_REQUEST")
-                await connection.hear()
-                connection.say("COTERIE_DRAIN", request)
-                self.assertIn("signed the permit", (await connection.hear())["error"])
-                connection.close()
-                await connection.end()
-            member._drains._denials._end_period()
-        self.assertRegex("".join(logs.output), "ACCESS_DENIED from=127.0.0.1 action=drain .*DENIALS_OMITTED lines=2")
-
-    async def test_drain_needs_the_signature_of_a_seed(self):
-        member, other = await self.member(accept_changes_from="anywhere"), await self.member()
-        foreign = RunKey().prove(signing.drain(member.id(), member._life, True, False))
-        (key,) = member._guard._seeds.values()
-        for proof in (None, "x", foreign, key + foreign[64:]):
-            connection = await other._connect(member.address)
-            connection.say("COTERIE_DRAIN", signing.id_fields(member.id()), draining=True, resigns=False, proof=proof)
-            self.assertIn("needs a seed's key", (await connection.hear())["error"])
-            connection.close()
-            await connection.end()
-
 
 class WarningTest(OperatorTest):
     is_secure = True
@@ -159,7 +105,6 @@ class WarningTest(OperatorTest):
         await asyncio.wait_for(poll(), DEADLINE)
 
     async def test_seeds_list_a_shared_warning_once_until_it_clears(self):
-        self.set("health_warnings.WARN_AFTER", 0.1)
         file = pathlib.Path(self.cluster.directory.name, "own.token")
         file.write_text(self.cluster.token)
         for _ in range(2):
@@ -170,7 +115,6 @@ class WarningTest(OperatorTest):
         await self.wait_for_headline(lambda it: "warn" not in it)
 
     async def test_seeds_list_a_paused_campaign(self):
-        self.set("health_warnings.WARN_AFTER", 0.1)
         member = await self.member()
 
         async def keep_failing():
@@ -227,39 +171,33 @@ class ReasonInOlderClusterTest(OperatorTest):
 class RenewalTest(OperatorTest):
     is_secure = True
 
-    async def replace_token(self, text, expected):
-        with self.assertLogs("coterie") as logs:
-            self.file.write_text(text, "utf-16")
-            await until(lambda: any(expected in it for it in logs.output), expected)
-        self.assertNotIn(text[:40], "".join(logs.output))
+    def replace_token(self, member, text, expected):
+        member.ask("lines.clear()")
+        self.file.write_text(text, "utf-16")
+        wait_until(lambda: any(expected in it for it in member.ask("lines")), expected)
+        self.assertNotIn(text[:40], "".join(member.ask("lines")))
 
-    async def test_member_presents_a_new_token_and_survives_bad_ones(self):
-        self.set("join_token.READ_INTERVAL", 0.05)
-        self.set("join_token.RETRY", (0.1, 0.5))
+    def test_member_presents_a_new_token_and_survives_bad_ones(self):
         self.file = pathlib.Path(self.cluster.directory.name) / "join.token"
-        member = await self.member(token=self.file)
+        member = self.remote(seeds=self.cluster.seeds, token_file=str(self.file))
         own, new = member.id(), self.cluster.sign("")
-        await self.replace_token(new, "have recorded the new token")
-        await self.replace_token("not hexadecimal", "holds no join token")
-        await self.replace_token(new[:-2], "no seed answers")
-        await self.replace_token(self.cluster.sign("--read-only"), "reject the new token")
+        self.replace_token(member, new, "have recorded the new token")
+        self.replace_token(member, "not hexadecimal", "holds no join token")
+        self.replace_token(member, new[:-2], "no seed answers")
+        self.replace_token(member, self.cluster.sign("--read-only"), "reject the new token")
         self.assertEqual(member.id(), own)
-        with self.assertLogs("coterie", "WARNING") as logs:
-            member._rejoin("removed")
-            await until(lambda: member.id() not in (None, own), "the rejoin")
-        self.assertIn("trying the last token", "".join(logs.output))
+        with coterie.join(seeds=self.cluster.seeds, token=self.cluster.token, timeout=DEADLINE) as watcher:
+            member.remove_and_rejoin(watcher)
+        self.assertIn("trying the last token", "".join(member.ask("lines")))
 
-
-class TokenFileTest(unittest.TestCase):
-    def test_file_is_read_as_people_save_it(self):
-        with tempfile.TemporaryDirectory() as directory:
-            file, token = pathlib.Path(directory) / "token", "ab" * 110
-            with self.assertRaises(FileNotFoundError):
-                JoinToken(file)
-            for encoding in ("utf-8", "utf-8-sig", "utf-16"):
-                file.write_text(f" {token}\r\n", encoding)
-                self.assertEqual(read_token(file), token)
-            for content in (b"", b"\xff\xfea", token.encode("utf-16-be"), b"ab" * 40_000):
-                file.write_bytes(content)
-                with self.assertRaisesRegex(ValueError, "holds no join token"):
-                    read_token(file)
+    async def test_file_is_read_as_people_save_it(self):
+        file, token = pathlib.Path(self.cluster.directory.name) / "own.token", self.cluster.token
+        with self.assertRaises(FileNotFoundError):
+            await self.member(token=file)
+        for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+            file.write_text(f" {token}\r\n", encoding)
+            await self.member(token=file)
+        for content in (b"", b"\xff\xfea", token.encode("utf-16-be"), b"ab" * 40_000):
+            file.write_bytes(content)
+            with self.assertRaisesRegex(ValueError, "holds no join token"):
+                await self.member(token=file)

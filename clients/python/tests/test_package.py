@@ -12,18 +12,17 @@ import unittest
 import venv
 from pathlib import Path
 
+from nodes import DEADLINE, ROOT
 from support import ClusterTest, wait_until
-from test_member import DEADLINE, ROOT
 
 PACKAGE = ROOT / "clients/python"
 GENERATED = shutil.ignore_patterns("build", "*.egg-info", "__pycache__")
 EXAMPLE_URL = "https://example.com/coterie.git"
 
 # The test may have been started with SIGINT ignored, which a child inherits.
-PRELUDE = f"""
-import runpy, signal
+PRELUDE = """
+import signal
 signal.signal(signal.SIGINT, signal.default_int_handler)
-runpy.run_path({str(PACKAGE / "tests/long_leave.py")!r})["allow"]()
 """
 
 

@@ -6,8 +6,8 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from nodes import DEADLINE, PROGRAM
 from support import ClusterTest, FaultTest, until, wait_until
-from test_member import DEADLINE, PROGRAM
 
 import coterie
 
@@ -41,16 +41,16 @@ class TolerantPauseTest(ClusterTest):
     def test_paused_member_loses_only_its_traffic(self):
         worker = self.scenario("pauses_with_tolerance")
         member = worker.read()["id"]
-        wait_until(lambda: self.watcher.catalog().available("tolerant"), "the service")
+        wait_until(lambda: self.watcher.catalog().available_endpoints("tolerant"), "the service")
         # The tolerance has its own entry, which can follow that of the service.
         members = [PROGRAM, "members", "--seeds", ",".join(self.nodes.seeds)]
         wait_until(lambda: b"pause_tolerance=60s" in subprocess.check_output(members, timeout=DEADLINE), "its commit")
         worker.proceed()
         worker.read()
-        wait_until(lambda: not self.watcher.catalog().available("tolerant"), "the mark")
+        wait_until(lambda: not self.watcher.catalog().available_endpoints("tolerant"), "the mark")
         worker.proceed()
         self.assertEqual(worker.read()["id"], member)
-        wait_until(lambda: self.watcher.catalog().available("tolerant"), "the service to return")
+        wait_until(lambda: self.watcher.catalog().available_endpoints("tolerant"), "the service to return")
         worker.kill()
         self.assertEqual(self.end_of(member).certainty, "refused")
         wait_until(lambda: self.get("/v1/deaths"), "the Rust peer to know of the death")
@@ -114,5 +114,6 @@ class LeasedPauseTest(ClusterTest):
         self.assertEqual((after["is_active"], after["is_leader"]), (True, False))
         paused = {"role": "paused"}
         wait_until(lambda: list(map(str, self.watcher.view().with_tags(paused))) == [after["id"]], "the tags to return")
-        wait_until(lambda: self.watcher.catalog().available("paused"), "the service to return")
-        self.assertEqual([str(it.member) for it in self.watcher.catalog().available("paused")], [after["id"]])
+        wait_until(lambda: self.watcher.catalog().available_endpoints("paused"), "the service to return")
+        endpoints = self.watcher.catalog().available_endpoints("paused")
+        self.assertEqual([str(it.member) for it in endpoints], [after["id"]])

@@ -4,10 +4,8 @@ import http.client
 import signal
 import socket
 
+from nodes import DEADLINE, ROOT
 from support import ClusterTest, wait_until
-from test_member import DEADLINE
-
-from coterie import wire
 
 
 class ProcessTest(ClusterTest):
@@ -100,7 +98,7 @@ class ProcessTest(ClusterTest):
                 self.assertEqual(self.end_of(member).certainty, "refused")
 
     def test_port_in_use_names_port_zero(self):
-        with self.assertRaisesRegex(OSError, f"port {wire.split(self.watcher.address)[1]}: in use; .* port 0"):
+        with self.assertRaisesRegex(OSError, f"port {self.watcher.address.split(':')[1]}: in use; .* port 0"):
             self.join(address=self.watcher.address)
 
     def serve(self, members, *arguments):
@@ -160,3 +158,12 @@ class ProcessTest(ClusterTest):
         for error in report["errors"]:
             self.assertIn("needs the `cryptography` package; run `pip install cryptography`", error)
         self.assertEqual(self.end_of(member).what, "died")
+
+    def test_names_are_resolved_after_main_thread_returns(self):
+        seeds = [seed.replace("127.0.0.1", "localhost") for seed in self.nodes.seeds]
+        worker = self.start(str(ROOT / "clients/python/tests/worker.py"), "outlives_main_thread", *seeds)
+        member = worker.read()["id"]
+        self.assertEqual(worker.read(), {"has_returned": True})
+        worker.proceed()
+        self.assertEqual(worker.read(), {"has_joined": True})
+        self.assertEqual(self.end_of(member).what, "left")

@@ -1,152 +1,67 @@
-"""A member follows real seeds through recoveries, restores and cuts. test_conformance.py has more such cases."""
+"""A member follows real seeds through recoveries and restores."""
 
 import asyncio
 import shutil
-import subprocess
-import unittest
+import signal
+import time
 from pathlib import Path
 
-from support import FaultTest, until, within_deadline
-from test_member import DEADLINE
-
-import coterie.aio
-from coterie import wire
-from coterie.secure import Authenticator
-from coterie.seed_table import SeedTable
+from nodes import DEADLINE
+from support import FaultTest, until, wait_until
 
 
 class RecoveryTest(FaultTest):
-    def setUp(self):
-        super().setUp()
-        self.set("clusters.FOLLOW_AFTER", 0.5)
-
-    def kill(self, seed):
-        seed.kill()
-        seed.wait()
-
-    def start_again(self, nodes, seed, *options):
-        place = nodes.directory.name
-        quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-        nodes.running.append(subprocess.Popen([*seed.args, *options], cwd=place, **quiet))
-        return nodes.running[-1]
-
-    async def ask(self, nodes, *arguments):
-        await asyncio.to_thread(nodes._ask, *arguments, "--config", str(nodes.config))
-
     async def test_member_follows_added_seed_that_lags(self):
         nodes = self.nodes(1)
         member, other = await self.join(nodes.seeds), await self.join(nodes.seeds)
-        own, cluster, port = member.id(), member.view().cluster, nodes._reserve_port()
-        await self.ask(nodes, "seed-add", f"127.0.0.1:{port}")
+        own, cluster, port = member.id(), member.view().cluster, nodes.reserve_port()
+        await asyncio.to_thread(nodes.ask, "seed-add", f"127.0.0.1:{port}")
         nodes.config.write_text(f"{nodes.config.read_text()}\n127.0.0.1,{port}")
         directory, older = (Path(nodes.directory.name) / name for name in ("added", "older"))
-        nodes.running.append(added := nodes._run("seed", port, "--data-dir", str(directory)))
-        await until(lambda: len(member._extension.sync.trusted()) == 2, "a session with the added seed")
+        added = nodes.run("seed", port, "--data-dir", str(directory))
+        await asyncio.to_thread(wait_until, lambda: nodes.voters() == 2, "the second voter")
         # Both seeds have stored this entry, and with it the commit of the earlier ones.
         await member.set_tags({"role": "worker"}, DEADLINE)
-        self.kill(added)
+        nodes.kill(added)
         shutil.copytree(directory, older)
-        added = self.start_again(nodes, added)
+        added = nodes.restart(added)
         await other.set_tags({"role": "lost"}, DEADLINE)
         await other.leave()
         await until(lambda: len(member.view()) == 1, "the departure that the survivor will lack")
-        self.kill(nodes.running[0])
-        self.kill(added)
+        nodes.kill(nodes.running[0])
+        nodes.kill(added)
         shutil.rmtree(directory)
         older.rename(directory)
         with self.assertLogs("coterie", "WARNING"):
-            self.start_again(nodes, added, "--force-new-cluster", cluster[:4])
+            nodes.restart(added, "--force-new-cluster", cluster[:4])
             await until(lambda: member.view().cluster != cluster, "the view of the recovered cluster")
         await member.set_tags({"role": "recovered"}, DEADLINE)
         self.assertEqual((member.id(), member.view().resets), (own, 0))
 
-    async def restore(self, nodes):
-        seed, directory = nodes.running[0], nodes.running[0].args[-1]
-        await self.ask(nodes, "backup", "save", "cluster.backup")
-        self.kill(seed)
-        shutil.rmtree(directory)
-        options = ("--address", nodes.seeds[0], "--data-dir", directory)
-        await asyncio.to_thread(nodes._ask, "backup", "restore", "cluster.backup", *options)
-        return seed
-
     async def test_restore_takes_no_service_out_of_catalog(self):
-        # Only the return of the server can end the wait.
-        self.set("rejoin.PERIOD", 600.0)
-        self.set("rejoin.PERIOD_MAX", 600.0)
-        nodes = self.nodes(1)
-        client, server = await self.join(nodes.seeds), await self.join(nodes.seeds)
-        await server.advertise("web", 8080, timeout=DEADLINE)
-        await until(lambda: client.catalog().available("web"), "the service")
+        nodes = self.nodes(1, seed_options=("--failure-timeout", "20s"))
+        client, server = await self.join(nodes.seeds), self.remote(seeds=nodes.seeds, pause_tolerance=60)
+        server.ask('member.register(coterie.ServiceInstance("web", 80))')
+        await until(lambda: client.catalog().available_endpoints("web"), "the service")
         before, cluster = client.catalog(), client.view().cluster
-        seed = await self.restore(nodes)
-        server._connect, connect = self.refuse, server._connect
         with self.assertLogs("coterie", "WARNING"):
-            self.start_again(nodes, seed)
+            await asyncio.to_thread(nodes.ask, "backup", "save", "cluster.backup")
+            await asyncio.to_thread(nodes.restore, nodes.running[0])
+            server.process.send_signal(signal.SIGSTOP)
+            nodes.restart(nodes.running[0])
             await until(lambda: client.view().cluster != cluster, "the view of the restored cluster")
             self.assertEqual((len(client.view()), client.catalog(), client.catalog().epoch), (1, before, before.epoch))
-            server._connect = connect
+            server.process.send_signal(signal.SIGCONT)
             await until(lambda: client.catalog() != before, "the catalog of the restored cluster")
-        self.assertEqual([instance.member for instance in client.catalog().available("web")], [server.id()])
+        self.assertEqual([str(it.member) for it in client.catalog().available_endpoints("web")], [server.id()])
 
     async def test_join_after_restore_waits_for_other_members(self):
-        self.set("rejoin.PERIOD", 600.0)
-        self.set("rejoin.PERIOD_MAX", 600.0)
         nodes = self.nodes(1)
         await (await self.join(nodes.seeds)).leave()
-        self.start_again(nodes, await self.restore(nodes))
-        member = coterie.aio.Member(nodes.seeds, None)
-        self.addAsyncCleanup(member.leave)
-        joining = asyncio.create_task(member._join("127.0.0.1:0"))
-        self.addCleanup(joining.cancel)
-        await until(lambda: member.id() and member._extension.is_settled(), "the admission")
-        self.assertFalse(joining.done())
-        self.set("rejoin.PERIOD_MAX", 0.0)
-        await within_deadline(joining)
-
-    async def test_candidate_campaigns_again_after_seeds_end_its_campaign(self):
-        nodes = self.nodes(1, seed_options=("--lease", "1s"))
-        member, other = await self.join(nodes.seeds, leases=True), await self.join(nodes.seeds, leases=True)
-        own, first = member.id(), await other.election("jobs").campaign(DEADLINE)
-        waiting = asyncio.create_task(member.election("jobs").campaign())
-        self.addCleanup(waiting.cancel)
-        await until(lambda: member._extension.elections.confirmed, "the campaign to commit")
-        # The member still answers probes, so it stays in the cluster. It cannot withdraw.
-        member._connect, connect = self.refuse, member._connect
-        member._sessions[nodes.seeds[0]].connection.close()
-        await first.resign(DEADLINE)
-        async with await other.election("jobs").campaign(DEADLINE) as second:
-            member._connect = connect
-            await until(member.is_active, "a new lease")
-            self.assertFalse(waiting.done())
-        leadership = await within_deadline(waiting)
-        self.assertEqual(leadership.id, own)
-        self.assertGreater(leadership.token, second.token)
-
-    async def refuse(self, *_, **__):
-        raise ConnectionRefusedError
-
-    async def test_announced_key_of_seed_is_accepted_beside_listed_one(self):
-        nodes = self.nodes(1, is_secure=True)
-        await self.join(nodes.seeds, token=nodes.token)
-        ((seed, key),) = wire.seeds(nodes.seeds).items()
-        other_key = "00" * 32
-        for listed, announced in ((other_key, key), (key, other_key)):
-            authenticator = Authenticator({seed: listed}, None)
-            authenticator.add_seed(seed, announced)
-            connection = await authenticator.dial(seed, None, DEADLINE)
-            connection.close()
-            await connection.end()
-        with self.assertRaisesRegex(ConnectionError, "unexpected key"):
-            await Authenticator({seed: other_key}, None).dial(seed, None, DEADLINE)
-
-
-class SeedTableTest(unittest.TestCase):
-    def test_empty_and_overlong_lists_are_ignored(self):
-        table, names = SeedTable(["initial"]), [str(number) for number in range(65)]
-        self.assertEqual([table.record(1, seeds) for seeds in ([], names, names[:64])], [False, False, True])
-
-    def test_last_64_former_seeds_are_kept(self):
-        table = SeedTable(["initial"])
-        for number in range(100):
-            table.record(number, [str(number)])
-        self.assertEqual(table.known(), ["initial", "99", *map(str, range(35, 99))])
+        await asyncio.to_thread(nodes.ask, "backup", "save", "cluster.backup")
+        await asyncio.to_thread(nodes.restore, nodes.running[0])
+        started_at = time.monotonic()
+        nodes.restart(nodes.running[0])
+        await self.join(nodes.seeds)
+        # The rejoin period lasts 10 s. A busy machine can only lengthen the measured time.
+        self.assertGreater(time.monotonic() - started_at, 9)

@@ -1,17 +1,12 @@
 """Scoped and read-only tokens, against real seeds."""
 
 import asyncio
-import math
-import unittest
 
-import stalls
-from support import FaultTest, own_id, until, within_deadline
-from test_member import DEADLINE, Nodes
+from nodes import DEADLINE, Nodes
+from support import FaultTest, own_id, wait_until, within_deadline
 
 import coterie
-from coterie import RejectedError, ServiceInstance, tokens
-from coterie.catalog import Advertisement, Service
-from coterie.own_state import OwnServices
+from coterie import RejectedError, ServiceInstance
 
 SCOPE = "--service web --service a-* --election a-* --shard-group a-* --tag team=a --allow-tag role=a-*"
 FIXED = "the token fixes the tag team=a, so it cannot be changed or removed"
@@ -37,10 +32,6 @@ class ScopeTest(FaultTest):
         cls.cluster = Nodes(3, True)
         cls.addClassCleanup(cls.cluster.stop)
 
-    def setUp(self):
-        super().setUp()
-        stalls.tolerate(self)
-
     async def join_scoped(self, options="", **arguments):
         return await self.join(self.cluster.seeds, token=self.cluster.sign(f"{SCOPE} {options}"), **arguments)
 
@@ -48,12 +39,6 @@ class ScopeTest(FaultTest):
         with self.assertRaises(RejectedError) as raised:
             await within_deadline(call)
         self.assertEqual(str(raised.exception), f"the seeds rejected the request: {detail}")
-
-    async def rejoin(self, member):
-        """Ends the member's run, as a removal does."""
-        before = member.id()
-        member._rejoin("removed")
-        await until(lambda: member.id() not in (None, before), "the rejoin")
 
     async def test_fixed_tags_stay_and_forbidden_tags_are_dropped(self):
         member = await self.join_scoped(tags={"role": "a-1"})
@@ -68,21 +53,12 @@ class ScopeTest(FaultTest):
         with self.assertLogs("coterie", "WARNING"):
             await self.assert_rejected(member.set_tags({"team": "b"}), FIXED)
             await self.assert_rejected(member.set_tags({"role": "db"}), NO_ROLE)
-            await self.rejoin(member)
-            self.assertEqual(tags(), {"team": "a", "role": "a-2"})
-
-            # The member rejoins before the seeds have answered the forbidden tags.
-            call = asyncio.ensure_future(member.set_tags({"role": "db"}, timeout=None))
-            await asyncio.sleep(0)
-            await self.rejoin(member)
-            await self.assert_rejected(call, NO_ROLE)
         self.assertEqual(tags(), {"team": "a", "role": "a-2"})
 
     async def test_refused_service_or_instance_leaves_the_others_working(self):
         member = await self.join_scoped()
         with self.assertLogs("coterie", "WARNING"):
-            await asyncio.gather(self.assert_rejected(member.advertise("db", 81), NO_DB), member.advertise("web", 80))
-            await self.assert_rejected(member.advertise("db", 81), NO_DB)
+            await member.register(ServiceInstance("web", 80))
             await asyncio.gather(
                 self.assert_rejected(member.register(ServiceInstance("db", 82, id="db-1")), NO_DB),
                 member.register(ServiceInstance("a-api", 83)),
@@ -92,14 +68,24 @@ class ScopeTest(FaultTest):
                 "the token does not allow an instance of service a-far at 127.0.0.2; "
                 "it allows the member's own address 127.0.0.1",
             )
-        with self.assertRaisesRegex(ValueError, "this member has no service 'db'"):
-            await member.set_healthy("db", False)
-        await member.set_healthy("web", False)
+        with self.assertRaisesRegex(ValueError, "no instance 'db-1'"):
+            await member.set_instance_health("db-1", "unhealthy")
+        await member.set_instance_health("web", "unhealthy")
         await member.set_instance_health("a-api", "degraded")
         expected = {"a-api": "degraded", "web": "unhealthy"}
         self.assertEqual(health_of(member), expected)
-        await self.rejoin(member)
-        await until(lambda: health_of(member) == expected, "the services after the rejoin")
+
+    def test_member_rejoins_without_what_the_seeds_have_refused(self):
+        member = self.remote(seeds=self.cluster.seeds, token=self.cluster.sign(SCOPE), tags={"role": "a-2"})
+        member.ask('member.register(coterie.ServiceInstance("web", 80, health="degraded"))')
+        self.assertIn(NO_DB, member.ask('error_of(member.register, coterie.ServiceInstance("db", 81))'))
+        self.assertIn(NO_ROLE, member.ask('error_of(member.set_tags, {"role": "db"})'))
+        with coterie.join(seeds=self.cluster.seeds, token=self.cluster.token, timeout=DEADLINE) as watcher:
+            member.remove_and_rejoin(watcher)
+            own = watcher.view().members[member.ask("member.address")]
+            self.assertEqual(watcher.view().tags_of(own), {"team": "a", "role": "a-2"})
+            expected = [coterie.Endpoint(own, ServiceInstance("web", 80, health="degraded"))]
+            wait_until(lambda: watcher.catalog().endpoints_of(own) == expected, "the instance after the rejoin")
 
     async def test_refused_campaign_or_candidacy_leaves_the_others_working(self):
         member = await self.join_scoped("--quota elections=1 --quota shards=4")
@@ -123,20 +109,6 @@ class ScopeTest(FaultTest):
         async with await within_deadline(anext(candidacy)) as shard:
             await self.assert_rejected(member.shard_group("a-2", 4).join(), over_quota("shard group a-2", "shards=4"))
             self.assertEqual(shard.id, own_id(member))
-
-    async def test_service_beyond_the_quota_is_retried(self):
-        self.set("own_state.REJECTED_RETRY", 0.2)
-        token = self.cluster.sign(f"{SCOPE} --quota instances=2")
-        other, member = [await self.join(self.cluster.seeds, token=token) for _ in range(2)]
-        await other.advertise("web", 80)
-        await member.advertise("web", 80)
-        with self.assertLogs("coterie", "WARNING") as logs:
-            await self.assert_rejected(member.advertise("a-1", 81), over_quota("service a-1", "instances=2"))
-            await member.set_healthy("web", False)
-            self.assertEqual(health_of(member), {"web": "unhealthy"})
-            await other.leave()
-            await until(lambda: health_of(member) == {"a-1": "healthy", "web": "unhealthy"}, "the retry")
-        self.assertEqual(len(logs.output), 1, logs.output)
 
     async def test_tags_and_instances_beyond_a_quota_raise(self):
         member = await self.join_scoped("--quota tag-bytes=20 --quota instances=1")
@@ -173,29 +145,9 @@ class ScopeTest(FaultTest):
         with coterie.join(seeds=self.cluster.seeds, token=self.cluster.sign(SCOPE), timeout=DEADLINE) as member:
             with self.assertLogs("coterie", "WARNING"):
                 self.assertRaisesRegex(RejectedError, FIXED, member.set_tags, {"team": "b"})
-                self.assertRaisesRegex(RejectedError, "service db", member.advertise, "db", 81)
+                self.assertRaisesRegex(RejectedError, "service db", member.register, ServiceInstance("db", 81))
             self.assertRaisesRegex(RejectedError, "election cron", member.election("cron").campaign, DEADLINE)
             self.assertRaisesRegex(RejectedError, "shard group jobs", member.shard_group("jobs", 1).join)
-            member.advertise("web", 80)
+            member.register(ServiceInstance("web", 80))
             self.assertEqual(health_of(member), {"web": "healthy"})
             self.assertEqual(member.view().tags[member.address], {"team": "a"})
-
-    def test_only_scoped_and_read_only_tokens_are_restricted(self):
-        for options, expected in [("", False), ("--uses 300", False), ("--scoped", True), ("--read-only", True)]:
-            self.assertEqual(tokens.is_restricted(self.cluster.sign(options)), expected, options)
-        for malformed in (None, "", "xy", "fd", "0101"):
-            self.assertFalse(tokens.is_restricted(malformed), malformed)
-
-
-class RefusalOrderTest(unittest.TestCase):
-    def test_update_is_repeated_if_the_catalog_precedes_the_refusal(self):
-        own, web, error = OwnServices(), {"web": Service(80, True)}, RejectedError(NO_DB)
-        allowed = own.set(web, False, "web")
-        refused = own.set({**web, "db": Service(81, True)}, False, "db")
-        own.on_catalog(Advertisement(web, False, own.sequence))
-        self.assertEqual([own.is_committed(allowed), own.is_committed(refused)], [True, False])
-        self.assertTrue(own.resend.take())
-        with self.assertLogs("coterie", "WARNING"):
-            own.on_refused(own.sequence, {"db": error}, {"db"})
-        self.assertEqual([allowed.refusal, refused.refusal], [None, error])
-        self.assertEqual([own.services, own.resend.due_at, own.retry_at], [web, math.inf, math.inf])

@@ -2,13 +2,11 @@
 
 import asyncio
 import json
-import shutil
-import subprocess
 import urllib.error
 import urllib.request
 
+from nodes import DEADLINE
 from support import FaultTest, until
-from test_member import DEADLINE
 
 GROUP = "/v1/shard-groups/jobs"
 OWNERS = f"{GROUP}/owners"
@@ -41,31 +39,26 @@ class OutageTest(FaultTest):
         await asyncio.wait_for(read(), DEADLINE)
 
     async def test_owners_are_kept_while_cut_off_and_current_after_a_restore(self):
-        self.set("clusters.FOLLOW_AFTER", 0.5)
         nodes = self.nodes(1)
-        (seed,), peer_port, seed_port = nodes.running, nodes._reserve_port(), nodes._reserve_port()
+        (seed,), peer_port, seed_port = nodes.running, nodes.reserve_port(), nodes.reserve_port()
         nodes.peer("--http", str(peer_port))
         member = await self.join(nodes.seeds)
         group = member.shard_group("jobs", 1)
         candidacy, watch = await group.join(DEADLINE), await group.watch(DEADLINE)
         async with await candidacy.next(DEADLINE) as shard:
             await self.served(peer_port, shard.token)
-            await asyncio.to_thread(nodes._ask, "backup", "save", "cluster.backup", "--config", str(nodes.config))
+            await asyncio.to_thread(nodes.ask, "backup", "save", "cluster.backup", "--config", str(nodes.config))
             seed.kill()
             seed.wait()
-            await until(lambda: not member._sessions, "the end of the session")
+            await until(lambda: member.view_age() > 2, "a stale view")
             self.assertEqual(await asyncio.to_thread(get, peer_port, GROUP), (503, None))
             self.assertEqual(await asyncio.to_thread(served_token, peer_port), shard.token)
             self.assertEqual((shard.is_owner(), watch.current().shard_owner(0).token), (True, shard.token))
 
-            shutil.rmtree(directory := seed.args[-1])
-            options = ("--address", nodes.seeds[0], "--data-dir", directory)
-            await asyncio.to_thread(nodes._ask, "backup", "restore", "cluster.backup", *options)
-            # The long failure timeout makes the seed's rejoin period outlast the test.
-            command = [*seed.args, "--http", str(seed_port), "--failure-timeout", "20s"]
+            await asyncio.to_thread(nodes.restore, seed)
             with self.assertLogs("coterie", "WARNING"):
-                quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-                nodes.running.append(subprocess.Popen(command, cwd=nodes.directory.name, **quiet))
+                # The long failure timeout makes the seed's rejoin period outlast the test.
+                nodes.restart(seed, "--http", str(seed_port), "--failure-timeout", "20s")
                 self.assertEqual(await shard.lost(DEADLINE), "cluster_changed")
         async with await candidacy.next(DEADLINE) as again:
             self.assertGreater(again.token, shard.token)

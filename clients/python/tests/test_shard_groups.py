@@ -1,15 +1,13 @@
-"""Shard groups against real seeds. test_shard_group_rules.py has the cases that depend on time."""
+"""Shard groups against real seeds."""
 
 import asyncio
 import concurrent.futures
 import re
-import shutil
-import subprocess
 import threading
 import time
 
-from support import ClusterTest, FaultTest, until, wait_until, within_deadline
-from test_member import DEADLINE, ROOT, first
+from nodes import DEADLINE, ROOT
+from support import ClusterTest, FaultTest, first, until, wait_until, within_deadline
 
 import coterie
 import coterie.aio
@@ -177,23 +175,12 @@ class AsyncioTest(FaultTest):
         async with await candidacy.next(DEADLINE) as shard:
             self.assertGreater(shard.token, lost.token)
 
-    def restart(self, nodes, *options, without=()):
-        arguments = [argument for argument in nodes.running[0].args if argument not in without]
-        quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-        nodes.running = [subprocess.Popen([*arguments, *options], cwd=nodes.directory.name, **quiet)]
-
-    def kill_seed(self, nodes):
-        nodes.running[0].kill()
-        nodes.running[0].wait()
-
-    async def ask(self, nodes, *arguments):
-        await asyncio.to_thread(nodes._ask, *arguments, "--config", str(nodes.config))
-
     async def test_owner_that_never_releases_is_recorded_dead_in_secure_cluster(self):
         nodes = self.nodes(1, is_secure=True)
         member, _, shard = await self.own_shard(nodes, token=nodes.token)
         other = await self.join(nodes.seeds, token=nodes.token)
-        await until(lambda: member.address in other._links, "a link")
+        # A broadcast waits for a neighbour.
+        await other.broadcast("hello", DEADLINE)
         changes, candidacy = other.changes(), await other.shard_group("jobs", 1).join(DEADLINE)
         with self.assertLogs("coterie", "WARNING") as logs:
             await member.leave()
@@ -202,40 +189,18 @@ class AsyncioTest(FaultTest):
         self.assertEqual((await within_deadline(anext(changes))).what, "died")
         await self.assert_granted_again(candidacy, shard)
 
-    async def test_owner_that_is_cut_off_loses_its_shard_before_the_next_owner_starts(self):
-        nodes = self.nodes(1, seed_options=("--lease", "1s"))
-        member, _, shard = await self.own_shard(nodes)
-
-        async def refuse(*_, **__):
-            raise ConnectionRefusedError
-
-        # The member still answers probes, so only the end of its lease can free the shard.
-        member._connect = refuse
-        for session in member._sessions.values():
-            session.connection.close()
-        _, _, moved = await self.own_shard(nodes)
-        self.assertEqual((shard.is_owner(), moved.token > shard.token), (False, True))
-        self.assertIsNotNone(await shard.lost(0))
-        moved.release()
-
     async def test_tokens_rise_across_a_recovery_and_a_restore(self):
-        self.set("clusters.FOLLOW_AFTER", 0)
         nodes = self.nodes(1)
         member, candidacy, shard = await self.own_shard(nodes)
         recovery = ("--force-new-cluster", member.view().cluster[:4])
-        address, directory = nodes.seeds[0], nodes.running[0].args[-1]
         with self.assertLogs("coterie", "WARNING"):
-            self.kill_seed(nodes)
-            self.restart(nodes, *recovery)
+            seed = nodes.restart(nodes.running[0], *recovery)
             self.assertEqual(await shard.lost(DEADLINE), "cluster_changed")
             recovered = await candidacy.next(DEADLINE)
             self.assertEqual((recovered.id, recovered.token > shard.token), (shard.id, True))
-            await self.ask(nodes, "backup", "save", "cluster.backup")
-            self.kill_seed(nodes)
-            shutil.rmtree(directory)
-            options = ("--address", address, "--data-dir", directory)
-            await asyncio.to_thread(nodes._ask, "backup", "restore", "cluster.backup", *options)
-            self.restart(nodes, without=recovery)
+            await asyncio.to_thread(nodes.ask, "backup", "save", "cluster.backup")
+            await asyncio.to_thread(nodes.restore, seed)
+            nodes.restart(seed, without=recovery)
             self.assertEqual(await recovered.lost(DEADLINE), "cluster_changed")
             await self.assert_granted_again(candidacy, recovered)
 
@@ -245,14 +210,14 @@ class AsyncioTest(FaultTest):
         member = await self.join(nodes.seeds)
         with self.assertRaisesRegex(coterie.UnsupportedError, "seeds that support cluster version 5; install"):
             await member.shard_group("jobs", 1).join(DEADLINE)
-        self.kill_seed(nodes)
-        self.restart(nodes, without=limit)
-        sync = member._extension.sync
-        await until(lambda: [it for it in sync.trusted() if it.version == 7 and it.is_settled], "a newer session")
+        nodes.restart(nodes.running[0], without=limit)
+        await until(lambda: member.view().cluster, "a newer session")
+        await member.set_tags({"session": "new"}, DEADLINE)
         with self.assertRaisesRegex(coterie.UnsupportedError, "need cluster version 5.* run `coterie upgrade`"):
             await member.shard_group("jobs", 1).join(DEADLINE)
-        await self.ask(nodes, "upgrade")
-        await until(lambda: [it for it in sync.trusted() if it.cluster_version == 8], "the new cluster version")
+        await asyncio.to_thread(nodes.ask, "upgrade")
+        # The member learns of the upgrade before it learns of a later commit.
+        await member.set_tags({"version": "new"}, DEADLINE)
         async with await (await member.shard_group("jobs", 1).join(DEADLINE)).next(DEADLINE) as shard:
             self.assertEqual(shard.id, member.id())
 

@@ -7,8 +7,8 @@ import sys
 import tempfile
 from pathlib import Path
 
+from nodes import DEADLINE, ROOT
 from support import ClusterTest, wait_until
-from test_member import DEADLINE, ROOT
 
 sys.path.insert(0, str(ROOT / "clients/python/examples"))
 

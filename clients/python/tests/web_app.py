@@ -3,14 +3,11 @@
 import contextlib
 import os
 
-import long_leave
-
 import coterie
 import coterie.aio
 
 SEEDS = os.environ["COTERIE_SEEDS"]
 
-long_leave.allow()
 
 
 def application():

@@ -9,6 +9,8 @@ import socket
 import sys
 import threading
 
+from worker import fork_in_c
+
 import coterie
 
 
@@ -46,15 +48,6 @@ def report_as_child(member, leadership):
     say("child", can_act=not all(map(is_refused, calls)), connections=len(witness_connections()))
 
 
-def fork_in_c(member):
-    """Blocks the member's thread first. The child could hang if that thread were waiting for the GIL at the fork."""
-    is_blocked = threading.Event()
-    sys.setswitchinterval(60)
-    member._loop.call_soon_threadsafe(lambda: is_blocked.set() or threading.Event().wait())
-    is_blocked.wait()
-    return ctypes.PyDLL(None).fork()
-
-
 def inject(fault, member, leadership):
     if fault == "fork":
         if (child := os.fork()) == 0:
@@ -63,7 +56,7 @@ def inject(fault, member, leadership):
         os.waitpid(child, 0)
     elif fault == "fork in C":
         # The child outlives its parent, until the next line.
-        if fork_in_c(member) == 0:
+        if fork_in_c() == 0:
             os.read(0, 1)
             report_as_child(member, leadership)
             os._exit(0)

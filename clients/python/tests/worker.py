@@ -4,6 +4,7 @@ Each one prints lines of JSON, and reads a line from its standard input where it
 """
 
 import asyncio
+import contextlib
 import ctypes
 import json
 import multiprocessing
@@ -12,18 +13,15 @@ import signal
 import socket
 import sys
 import threading
+import time
 import warnings
 from concurrent.futures import ProcessPoolExecutor
 
-import long_leave
-
 import coterie
 import coterie.aio
-from coterie import sockets
 
 SEEDS = sys.argv[2:]
 
-long_leave.allow()
 
 
 def report(**fields):
@@ -121,23 +119,13 @@ def starts_children():
     report(epoch=member.set_tags({"children": "done"}), id=str(member.id()))
 
 
-def fork_in_c(member):
-    """Forks as uWSGI does, without Python's hooks, while the member's thread holds the lock of the sockets."""
-    is_holding, is_forked = threading.Event(), threading.Event()
-
-    def hold():
-        with sockets._lock:
-            is_holding.set()
-            is_forked.wait()
-
-    # The child could hang if the member's thread were waiting for the GIL at the fork.
+def fork_in_c():
+    """Forks as uWSGI does, without Python's hooks."""
+    # The child could hang if another thread had asked for the GIL before the fork.
     sys.setswitchinterval(60)
-    member._loop.call_soon_threadsafe(hold)
-    is_holding.wait()
+    time.sleep(0.05)
     child = ctypes.PyDLL(None).fork()
     sys.setswitchinterval(0.005)
-    if child != 0:
-        is_forked.set()
     return child
 
 
@@ -181,17 +169,26 @@ def calls_of(member, election, leadership, read):
     return calls
 
 
-def forks(fork=lambda _: os.fork()):
+async def calls_on_loop():
+    member = await coterie.aio.join(seeds=SEEDS, timeout=30)
+    election = member.election(f"asyncio-forks-{os.getpid()}")
+    return member, calls_of(member, election, await election.campaign(), anext)
+
+
+def forks(fork=os.fork):
+    loop = asyncio.new_event_loop()
+    loop.set_debug(False)
+    other, on_loop = loop.run_until_complete(calls_on_loop())
     with join() as member, (election := member.election(f"forks-{os.getpid()}")).campaign() as leadership:
         blocking = calls_of(member, election, leadership, next)
-        on_loop = member._call(lambda: calls_of(member._member, election._election, leadership._leadership, anext))
-        if (child := fork(member)) == 0:
+        if (child := fork()) == 0:
             calls = {**blocking, **{f"asyncio {name}": call for name, call in on_loop.items()}}
             # Both `with` blocks and the exit handlers now run in the child.
             return report(errors={name: outcome(call) for name, call in calls.items()})
         status = os.waitpid(child, 0)[1]
         member.set_tags({"child": "done"})
         report(status=status, id=str(member.id()), is_leader=leadership.is_leader())
+    loop.run_until_complete(other.leave())
 
 
 def forks_in_c():
@@ -199,29 +196,35 @@ def forks_in_c():
 
 
 def joins_after_fork_in_c():
-    if fork_in_c(join()) == 0:
+    join()
+    if fork_in_c() == 0:
         join()
     wait()
 
 
 def exits_after_fork_in_c():
     """The child uses nothing of the client. It starts a child of its own, or goes straight to the exit handlers."""
-    member = join()
-    # An exit that waited for the parent's thread would now hang.
-    coterie.process.EXIT_TIMEOUT = None
+    join()
     for forks_again in (False, True):
-        if (child := fork_in_c(member)) == 0:
+        if (child := fork_in_c()) == 0:
             if forks_again and os.fork() != 0:
                 os.wait()
             return
         report(status=os.waitpid(child, 0)[1])
 
 
+def listening_descriptor():
+    for descriptor in range(3, 256):
+        with contextlib.suppress(OSError), socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM) as copy:
+            if copy.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+                return descriptor
+
+
 def reuses_descriptor_after_fork_in_c():
     """The child replaces an inherited descriptor before it uses the client, as a daemon may."""
     member = join()
-    descriptor = member._member._listener._listening.fileno()
-    if (child := fork_in_c(member)) == 0:
+    descriptor = listening_descriptor()
+    if (child := fork_in_c()) == 0:
         near, far = socket.socketpair()
         os.dup2(near.fileno(), descriptor)
         outcome(member.view)
@@ -288,7 +291,7 @@ def pauses_with_fast_detection():
 
 def pauses_with_tolerance():
     member = join(fast_detection=True, pause_tolerance=60)
-    member.advertise("tolerant", 80)
+    member.register(coterie.ServiceInstance("tolerant", 80))
     pause(member)
 
 
@@ -302,7 +305,7 @@ def pause(member):
 
 def leads_and_pauses():
     member = join(leases=True, tags={"role": "paused"})
-    member.advertise("paused", 80)
+    member.register(coterie.ServiceInstance("paused", 80))
     leadership = member.election("paused").campaign()
     report(token=leadership.token, is_active=member.is_active(), is_leader=leadership.is_leader())
     wait()

@@ -6,8 +6,7 @@ import socket
 import time
 from unittest import mock
 
-from support import FaultTest, ScriptedSeed, Server, Worker, until, within_deadline
-from test_member import ROOT
+from support import FaultTest, ScriptedSeed, Server, until, within_deadline
 
 from coterie import wire
 
@@ -150,16 +149,3 @@ class BackgroundTest(FaultTest):
         with mock.patch("socket.getaddrinfo", fail_first):
             await self.join([named(seed)])
         self.assertEqual(failures, [])
-
-    async def test_names_are_resolved_after_main_thread_returns(self):
-        seed = await self.start(ScriptedSeed())
-        worker = Worker(str(ROOT / "clients/python/tests/worker.py"), "outlives_main_thread", named(seed))
-        self.addCleanup(worker.kill)
-        await asyncio.to_thread(worker.read)
-        self.assertEqual(await asyncio.to_thread(worker.read), {"has_returned": True})
-        registrations = len(seed.lives)
-        for writer in seed.writers:
-            writer.close()
-        await until(lambda: len(seed.lives) > registrations, "another registration")
-        worker.proceed()
-        self.assertEqual(await asyncio.to_thread(worker.read), {"has_joined": True})

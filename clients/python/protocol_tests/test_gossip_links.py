@@ -12,7 +12,6 @@ import stalls
 from support import FaultTest, ScriptedSeed, Server, Worker, until, within_deadline
 from test_member import DEADLINE, ROOT
 
-import coterie
 from coterie import MemberId, Missed, keepalive, signing, wire
 from coterie.gossip import frames
 from coterie.gossip.frames import Entry, Head, Rumor
@@ -238,22 +237,6 @@ class ClusterTest(FaultTest):
         self.assertEqual(await contents(text, 1), [Missed(1)])
         self.assertTrue(await contents(binary, 1) == [LARGEST])
 
-    async def test_end_of_asyncio_run_flushes_to_blocking_reader(self):
-        member = await asyncio.to_thread(coterie.join, seeds=self.cluster.seeds, token=self.token, timeout=DEADLINE)
-        self.addCleanup(member.leave)
-        reader = member.messages(binary=True)
-        worker = self.program(
-            "import asyncio, coterie.aio, coterie.gossip.links\n"
-            "coterie.aio.FLUSH_TIMEOUT = coterie.gossip.links.BASIC_AFTER = 20\n"
-            "async def main(): await (await coterie.aio.join(ARGUMENTS)).broadcast(b'\\xff')\n"
-            "asyncio.run(main())"
-        )
-        self.assertEqual(await asyncio.to_thread(worker.finish), (0, ""))
-        self.assertEqual(reader.next_or_missed(DEADLINE).content, b"\xff")
-        self.assertRaises(coterie.DeadlineError, reader.next_or_missed, 0.01)
-        member.leave()
-        self.assertIsNone(reader.next_or_missed())
-
     async def test_released_client_exchanges_text(self):
         client = tempfile.TemporaryDirectory()
         self.addCleanup(client.cleanup)
@@ -273,20 +256,6 @@ class ClusterTest(FaultTest):
         self.set("gossip.shell.IN_FLIGHT_TIME", 600)
         with self.assertLogs("coterie", "WARNING"):
             await member.leave()
-
-    async def test_rejoin_raises_notice_and_repeats_nothing(self):
-        other = await self.member()
-        member = await self.member(other.address)
-        reader, answers = member.messages(), other.messages()
-        await other.broadcast("before")
-        self.assertEqual(await contents(reader, 1), ["before"])
-        with self.assertLogs("coterie", "WARNING"):
-            member._rejoin("removed")
-            self.assertEqual(await contents(reader, 1), [Missed(1)])
-        self.set("aio.LINKS", 1)
-        await other.broadcast("after")
-        await member.broadcast("back")
-        self.assertEqual(await contents(reader, 1) + await contents(answers, 1), ["after", "back"])
 
 
 class SecureClusterTest(ClusterTest):

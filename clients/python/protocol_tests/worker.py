@@ -1,0 +1,334 @@
+"""Programs that the tests run as processes: `worker.py SCENARIO SEED...`.
+
+Each one prints lines of JSON, and reads a line from its standard input where it waits for the test.
+"""
+
+import asyncio
+import ctypes
+import json
+import multiprocessing
+import os
+import signal
+import socket
+import sys
+import threading
+import warnings
+from concurrent.futures import ProcessPoolExecutor
+
+import long_leave
+
+import coterie
+import coterie.aio
+from coterie import sockets
+
+SEEDS = sys.argv[2:]
+
+long_leave.allow()
+
+
+def report(**fields):
+    print(json.dumps(fields), flush=True)
+
+
+def join(**options):
+    member = coterie.join(seeds=SEEDS, timeout=30, **options)
+    report(id=str(member.id()))
+    return member
+
+
+async def join_on_loop():
+    member = await coterie.aio.join(seeds=SEEDS, timeout=30)
+    report(id=str(member.id()))
+    return member
+
+
+def run(main):
+    # In debug mode, asyncio logs an error if `run` cancels an accept.
+    asyncio.run(main, debug=False)
+
+
+def wait():
+    sys.stdin.readline()
+
+
+def hold_gil():
+    """Waits for the test inside a C function. `PyDLL` calls it without releasing the GIL."""
+    report(holding=True)
+    ctypes.PyDLL(None).read(0, ctypes.create_string_buffer(1), 1)
+
+
+def returns():
+    join()
+    wait()
+
+
+def raises():
+    join()
+    wait()
+    raise KeyError("the program failed")
+
+
+def handles_sigterm():
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    returns()
+
+
+def iterates():
+    # The test may have been started with SIGINT ignored, which a child inherits.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    # The signal can arrive between the creation of a coroutine and its submission to the event loop.
+    warnings.filterwarnings("ignore", "coroutine .* was never awaited")
+    with join() as member:
+        list(member.changes())
+
+
+def asyncio_returns():
+    async def main():
+        await join_on_loop()
+        await asyncio.to_thread(wait)
+
+    run(main())
+
+
+def asyncio_handles_sigterm():
+    async def main():
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, sys.exit, 0)
+        async with await join_on_loop():
+            await asyncio.Event().wait()
+
+    run(main())
+
+
+def asyncio_keeps_its_loop():
+    loop = asyncio.new_event_loop()
+    loop.run_until_complete(join_on_loop())
+    loop.run_until_complete(asyncio.to_thread(wait))
+
+
+def multiprocessing_child(results):
+    results.put(str(coterie.join(seeds=SEEDS, timeout=30).id()))
+
+
+def starts_children():
+    member = join()
+    for method in ("fork", "spawn"):
+        context = multiprocessing.get_context(method)
+        results = context.Queue()
+        child = context.Process(target=multiprocessing_child, args=(results,))
+        child.start()
+        report(id=results.get())
+        child.join()
+    report(epoch=member.set_tags({"children": "done"}), id=str(member.id()))
+
+
+def fork_in_c(member):
+    """Forks as uWSGI does, without Python's hooks, while the member's thread holds the lock of the sockets."""
+    is_holding, is_forked = threading.Event(), threading.Event()
+
+    def hold():
+        with sockets._lock:
+            is_holding.set()
+            is_forked.wait()
+
+    # The child could hang if the member's thread were waiting for the GIL at the fork.
+    sys.setswitchinterval(60)
+    member._loop.call_soon_threadsafe(hold)
+    is_holding.wait()
+    child = ctypes.PyDLL(None).fork()
+    sys.setswitchinterval(0.005)
+    if child != 0:
+        is_forked.set()
+    return child
+
+
+def outcome(call):
+    try:
+        result = call()
+        return repr(asyncio.run(wait_for(result)) if hasattr(result, "__await__") else result)
+    except coterie.ForkedError as error:
+        return str(error)
+
+
+async def wait_for(awaitable):
+    return await asyncio.wait_for(awaitable, 5)
+
+
+def calls_of(member, election, leadership, read):
+    """Returns every public call that a child must not make, by name. `read` is `next` or `anext`."""
+    shards = member.shards(coterie.Shards(4))
+    iterators = [member.changes(), member.messages(), member.catalog_changes(), election.watch(), shards]
+    calls = {f"iterator {index}": lambda it=it: read(it) for index, it in enumerate(iterators)}
+    arguments = {
+        "advertise": ("web", 80),
+        "broadcast": ("hello",),
+        "deregister": ("web",),
+        "election": ("other",),
+        "register": (coterie.ServiceInstance("web", 80),),
+        "renew": (0,),
+        "set_draining": (True,),
+        "set_healthy": ("web", True),
+        "set_instance_draining": ("web", True),
+        "set_instance_health": ("web", "healthy"),
+        "set_tags": ({},),
+        "shards": (coterie.Shards(4),),
+        "shard_group": ("jobs", 4),
+        "withdraw": ("web",),
+    }
+    for target in (member, election, leadership, shards):
+        for name in dir(target):
+            if not name.startswith("_") and name not in ("leave", "close") and callable(call := getattr(target, name)):
+                calls[name] = lambda call=call, name=name: call(*arguments.get(name, ()))
+    return calls
+
+
+def forks(fork=lambda _: os.fork()):
+    with join() as member, (election := member.election(f"forks-{os.getpid()}")).campaign() as leadership:
+        blocking = calls_of(member, election, leadership, next)
+        on_loop = member._call(lambda: calls_of(member._member, election._election, leadership._leadership, anext))
+        if (child := fork(member)) == 0:
+            calls = {**blocking, **{f"asyncio {name}": call for name, call in on_loop.items()}}
+            # Both `with` blocks and the exit handlers now run in the child.
+            return report(errors={name: outcome(call) for name, call in calls.items()})
+        status = os.waitpid(child, 0)[1]
+        member.set_tags({"child": "done"})
+        report(status=status, id=str(member.id()), is_leader=leadership.is_leader())
+
+
+def forks_in_c():
+    forks(fork_in_c)
+
+
+def joins_after_fork_in_c():
+    if fork_in_c(join()) == 0:
+        join()
+    wait()
+
+
+def exits_after_fork_in_c():
+    """The child uses nothing of the client. It starts a child of its own, or goes straight to the exit handlers."""
+    member = join()
+    # An exit that waited for the parent's thread would now hang.
+    coterie.process.EXIT_TIMEOUT = None
+    for forks_again in (False, True):
+        if (child := fork_in_c(member)) == 0:
+            if forks_again and os.fork() != 0:
+                os.wait()
+            return
+        report(status=os.waitpid(child, 0)[1])
+
+
+def reuses_descriptor_after_fork_in_c():
+    """The child replaces an inherited descriptor before it uses the client, as a daemon may."""
+    member = join()
+    descriptor = member._member._listener._listening.fileno()
+    if (child := fork_in_c(member)) == 0:
+        near, far = socket.socketpair()
+        os.dup2(near.fileno(), descriptor)
+        outcome(member.view)
+        os.write(descriptor, b"intact")
+        report(received=far.recv(6).decode())
+        os._exit(0)
+    os.waitpid(child, 0)
+
+
+def outlives_main_thread():
+    """Keeps one member, and creates another, after the main thread has returned."""
+
+    async def join_again():
+        await coterie.aio.join("localhost:0", seeds=SEEDS, timeout=30)
+        report(has_joined=True)
+
+    def work():
+        threading.main_thread().join()
+        report(has_returned=True)
+        wait()
+        run(join_again())
+
+    join()
+    threading.Thread(target=work).start()
+
+
+def multiprocessing_child_with_thread():
+    def work():
+        threading.main_thread().join()
+        report(epoch=member.set_tags({"main": "returned"}))
+
+    member = join()
+    threading.Thread(target=work).start()
+
+
+def starts_child_with_thread():
+    multiprocessing.get_context("fork").Process(target=multiprocessing_child_with_thread).start()
+
+
+def crashes_after_fork():
+    join()
+    if os.fork() == 0:
+        report(child=os.getpid())
+    wait()
+
+
+def asyncio_crashes_after_fork():
+    async def main():
+        await join_on_loop()
+        with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as pool:
+            report(child=await asyncio.get_running_loop().run_in_executor(pool, os.getpid))
+            await asyncio.to_thread(wait)
+
+    run(main())
+
+
+def pauses():
+    pause(join())
+
+
+def pauses_with_fast_detection():
+    pause(join(fast_detection=True))
+
+
+def pauses_with_tolerance():
+    member = join(fast_detection=True, pause_tolerance=60)
+    member.advertise("tolerant", 80)
+    pause(member)
+
+
+def pause(member):
+    wait()
+    hold_gil()
+    member.set_tags({"pause": "over"}, timeout=30)
+    report(id=str(member.id()))
+    wait()
+
+
+def leads_and_pauses():
+    member = join(leases=True, tags={"role": "paused"})
+    member.advertise("paused", 80)
+    leadership = member.election("paused").campaign()
+    report(token=leadership.token, is_active=member.is_active(), is_leader=leadership.is_leader())
+    wait()
+    # The member's thread cannot run between the C call and these checks.
+    sys.setswitchinterval(60)
+    hold_gil()
+    is_active, is_leader = member.is_active(), leadership.is_leader()
+    sys.setswitchinterval(0.005)
+    report(is_active=is_active, is_leader=is_leader, reason=leadership.lost())
+    again = member.election("paused").campaign()
+    report(id=str(again.id), token=again.token, is_active=member.is_active(), is_leader=leadership.is_leader())
+    wait()
+
+
+def lacks_cryptography():
+    sys.modules["cryptography"] = None
+    member = join()
+    errors = []
+    calls = [lambda: member.set_tags({}), member.is_active, member.catalog, lambda: member.election("jobs")]
+    for call in [*calls, lambda: member.shards(coterie.Shards(4)), lambda: join(tags={"role": "worker"})]:
+        try:
+            errors.append(repr(call()))
+        except coterie.UnsupportedError as error:
+            errors.append(str(error))
+    report(errors=errors, members=len(member.view()), message=next(member.messages()).content)
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]]()
