@@ -48,7 +48,7 @@ jobs:
         command:
           - .ci/full
           - .ci/search runs nodes properties debian
-          - .ci/search fuzz python_fuzz
+          - .ci/search fuzz
           - .ci/search release judge
           - .ci/search faults benchmarks old_upgrades
           - .ci/search inherited install wasm platforms
