@@ -1,6 +1,4 @@
 //! The part of a lease that a member relies on, and the pause that it covers.
-//!
-//! The Python twin is `clients/python/coterie/lease.py`. Both run the cases in `common/tests/lease_margins.json`.
 
 use std::time::Duration;
 

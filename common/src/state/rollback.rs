@@ -6,8 +6,7 @@
 //! 1. [`went_back`]: after a linearizable read, the seed's state is older than the client's was when it sent the read.
 //! 2. [`contradicts`]: no single log can have produced both states. This needs no read.
 //!
-//! A seed that only lags gives neither proof. `clients/python/coterie/rollback.py` has the rule for Python, and both run
-//! `peer/tests/conformance/cases.txt`.
+//! A seed that only lags gives neither proof.
 
 use crate::state::record::{TopicContent, TopicState};
 use crate::{Epoch, Leaders, View};

@@ -1,7 +1,6 @@
 //! Detects that the seeds have lost this peer together with most of its view.
 //!
-//! This peer is alive, so the others probably are too, and the next catalog lacks instances that still work. The Python
-//! twin is `clients/python/coterie/cut_off.py`.
+//! This peer is alive, so the others probably are too, and the next catalog lacks instances that still work.
 
 use std::collections::BTreeSet;
 

@@ -7,8 +7,6 @@
 //! A pause after quick ends also prevents a busy loop. A pause after slow failures only gives way to another
 //! candidate, so its owner ends it as soon as none does the work. The two kinds have separate counts.
 //! Otherwise one quick end after a long outage would stop a lone worker for a minute.
-//!
-//! The Python twin is `clients/python/coterie/pauses.py`. Both run `peer/tests/conformance/cases.txt`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Runs the peer's core through the cases that the Python client runs too. `cases.txt` explains their steps.
+//! Runs the peer's core through cases with scripted seeds. `cases.txt` explains their steps.
 
 mod group;
 mod log;

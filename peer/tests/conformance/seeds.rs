@@ -1,4 +1,4 @@
-//! Seeds that answer from the logs of a case. `clients/python/tests/model_seeds.py` does the same for Python.
+//! Seeds that answer from the logs of a case.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

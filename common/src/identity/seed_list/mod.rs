@@ -1,8 +1,7 @@
 //! Parses the seed list.
 //!
 //! The content determines the format, not the file name: CSV with `host,port[,key]` in each row, text with one or more
-//! `host:port` entries on each line, or JSON. A file must use one format, because a mixture is usually a mistake. The
-//! Python client follows the same rules, and both are tested with `common/tests/seed_lists.json`.
+//! `host:port` entries on each line, or JSON. A file must use one format, because a mixture is usually a mistake.
 
 mod header;
 mod json;

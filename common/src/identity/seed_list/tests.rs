@@ -99,7 +99,6 @@ fn duplicate_seed_is_ignored_with_warning() {
     assert_eq!(list.warnings, ["config.csv:2: seed 127.0.0.1:1 is listed twice; ignoring the duplicate"]);
 }
 
-/// The cases that the Python client is tested with too.
 #[derive(serde::Deserialize)]
 struct Cases {
     /// A list, and its seeds in the inline format.

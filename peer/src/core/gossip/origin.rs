@@ -3,8 +3,6 @@
 //! A number exists if it lies between the first number of the origin's [`Head`] and the highest number that the origin has
 //! stated or this peer has received. A neighbour's claims prove nothing. An existing number that stays absent is missed,
 //! unless it was used before this peer joined.
-//!
-//! The Python twin is `clients/python/coterie/gossip/origin.py`. Both run `peer/tests/conformance/broadcasts.txt`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

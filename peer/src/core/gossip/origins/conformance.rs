@@ -1,4 +1,4 @@
-//! Runs the cases that the Python client runs too. Their file explains the steps.
+//! Runs the cases of missed broadcasts. Their file explains the steps.
 
 use bytes::Bytes;
 use coterie_common::Address;

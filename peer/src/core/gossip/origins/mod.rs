@@ -1,6 +1,4 @@
 //! The table of origins: which have changed, which wait for a repair, and when they expire.
-//!
-//! The Python twin is `clients/python/coterie/gossip/origins.py`. Both run `peer/tests/conformance/broadcasts.txt`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
