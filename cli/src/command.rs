@@ -400,7 +400,7 @@ pub enum Command {
         /// Rotate the key of this seed
         ///
         /// Run this where the seed's key file is, then restart the seed. The list may also be in /etc/coterie. The old key signs the new one, so nodes with
-        /// an older seed list accept it; Python clients need the new key. Join tokens signed with the old key admit no
+        /// an older seed list accept it. Join tokens signed with the old key admit no
         /// new members afterwards.
         #[arg(long, value_name = "IP:PORT", value_parser = canonical, help_heading = "Security")]
         exchange: Option<String>,

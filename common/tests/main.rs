@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod bytes;
-mod json_extension;
 mod observer;
 mod probe;
 mod wire;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_common::wire::codec::{CodecError, Decoded, VERSION, decode, encode};
+use coterie_common::wire::codec::{CodecError, Decoded, Decoder, VERSION, decode, encode};
 use coterie_common::wire::message::{
-    Cause, CloseReason, ClusterId, DeathReport, JurorVote, LinkMessage, Registration, Roster, Rumor, RumorId,
-    SessionMessage,
+    Cause, CloseReason, ClusterId, DeathReport, Joiner, JurorVote, LinkMessage, Registration, Roster, Rumor,
+    RumorId, SessionMessage,
 };
 use coterie_common::{
     Address, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Member, MemberId, Message,
@@ -201,6 +201,20 @@ fn json_ignores_unknowns_and_rejects_malformed() {
     assert!(message(r#"{"type":"HELLO","ip":"127.0.0.1","port":"six"}"#).is_err());
     assert!(message(r#"{"type":"HELLO","ip":"nowhere","port":6}"#).is_err());
     assert!(message(&format!("{{\"type\":{}1{}}}", "[".repeat(10_000), "]".repeat(10_000))).is_err());
+}
+
+#[test]
+fn ping_after_the_old_extension_is_a_registration_only_at_a_seed() {
+    let ping = br#"{"type":"PING","from_ip":"127.0.0.1","from_port":1,"nonce":7}"#;
+    let joiner = Joiner { wire: Wire::Json, ..Joiner::new("127.0.0.1:1".parse().unwrap(), RunId::NONE) };
+    let registration = Message::Session(SessionMessage::Register(joiner));
+    for (is_at_seed, expected) in [(true, registration), (false, Message::Ping { nonce: 7 })] {
+        let mut decoder = Decoder::new(is_at_seed);
+        assert_eq!(decoder.decode(ping).unwrap().message, Some(Message::Ping { nonce: 7 }));
+        decoder.decode(br#"{"type":"COTERIE_EXTEND","version":7,"release":"python-0.5.0"}"#).unwrap();
+        assert_eq!(decoder.decode(br#"{"type":"COTERIE_CLUSTER","cluster":null}"#).unwrap().message, None);
+        assert_eq!(decoder.decode(ping).unwrap().message, Some(expected));
+    }
 }
 
 #[test]

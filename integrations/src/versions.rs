@@ -140,11 +140,6 @@ impl VersionSurvey {
         survey
     }
 
-    /// Returns the versions that a member has stated to the seeds. Those of a JSON member cover only its own protocol.
-    pub fn stated_versions(&self, member: MemberId) -> Option<VersionRange> {
-        self.members.get(&member)?.versions()
-    }
-
     /// Returns the build of a member.
     pub fn member(&self, member: &Member) -> &NodeBuild {
         match member.wire {

@@ -1,7 +1,6 @@
 //! `coterie drain` and `coterie tag`: ask a member to change its own state.
 
 mod host;
-mod json_drain;
 mod request;
 mod successors;
 

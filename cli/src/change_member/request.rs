@@ -1,4 +1,4 @@
-//! Sends one change to a member, in the form that its release and its protocol accept.
+//! Sends one change to a member, in the form that its release accepts.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,14 +19,14 @@ use coterie_common::{Address, Feature, Member, Message, SeedKey, Token, Version,
 use coterie_integrations::VersionSurvey;
 use tokio::time::timeout;
 
-use super::json_drain;
 use crate::seed_client::{AnySeed, print};
 use crate::versions::survey_all;
 
 /// How long the command waits for an answer. A member needs at most 3 s for DNS lookups and 10 s for the commit.
 const RESULT_TIME_MAX: Duration = Duration::from_secs(15);
 
-const OWN_PROGRAM: &str = "this member uses the JSON protocol, so only its own program can change it";
+const OWN_PROGRAM: &str = "this member uses the JSON protocol, so only its own program can change it; a Python member \
+                           accepts changes from release 0.6.0";
 
 /// The elections in which a member campaigns, each with whether it leads.
 pub(super) type Campaigns = BTreeMap<String, bool>;
@@ -102,7 +102,7 @@ impl<'a> Requester<'a> {
     /// cannot decode the request.
     fn choose_version(&self, member: &Member, change: &MemberChange) -> Result<Version, String> {
         let (needed, feature) = match change {
-            MemberChange::Tags(_) if member.wire == Wire::Json => return Err(OWN_PROGRAM.to_owned()),
+            _ if member.wire == Wire::Json => return Err(OWN_PROGRAM.to_owned()),
             _ if self.token.is_some() => (
                 Feature::Operators.version(),
                 "use a seed's key and no --token-file, because an operator's token needs a member of release 0.4.0",
@@ -112,14 +112,7 @@ impl<'a> Requester<'a> {
             }
             _ => (Version::FIRST, ""),
         };
-        match self.survey.stated_versions(member.id).map(|versions| versions.max) {
-            stated
-                if member.wire == Wire::Json && !stated.is_some_and(|it| it.supports(Feature::Operators)) =>
-            {
-                Err(format!(
-                    "{OWN_PROGRAM}; a Python member can allow a drain from release 0.4.0, with `cryptography`"
-                ))
-            }
+        match self.survey.member(member).versions().map(|versions| versions.max) {
             Some(stated) if stated < needed => Err(format!("{feature} or later; nothing was changed")),
             stated => Ok(stated
                 .unwrap_or(needed)
@@ -129,7 +122,7 @@ impl<'a> Requester<'a> {
 
     /// Sends `request` to `member`, and waits for the commit.
     async fn send(&self, member: &Member, mut request: ChangeRequest) -> Result<Report, String> {
-        let (address, is_json) = (member.id.address, member.wire == Wire::Json);
+        let address = member.id.address;
         let version = self.choose_version(member, &request.change)?;
         let auth = self.seed.auth_for(self.seed_name).map_err(|failure| failure.to_string())?;
         let identity = Identity::Member(address, member.life, member.wire);
@@ -139,11 +132,7 @@ impl<'a> Requester<'a> {
             dialled.map_err(|problem| format!("{problem}; this host must reach the member's port"))?;
         let named_key = self.named_key.as_ref().filter(|_| version.supports(Feature::Operators));
         if let Some(token) = self.token.as_ref().or(named_key.map(|(_, token)| token)) {
-            let nonce = if is_json {
-                answer_of(version, json_drain::challenge(&mut stream)).await?
-            } else {
-                answer_of(version, challenge(&mut stream)).await?
-            };
+            let nonce = answer_of(version, challenge(&mut stream)).await?;
             let subject = PermitSubject {
                 member: member.id,
                 run_id: member.life,
@@ -156,13 +145,6 @@ impl<'a> Requester<'a> {
             });
         }
         let must_save = request.persists && request.change != MemberChange::Draining(false);
-        if is_json {
-            let key = self.seed.seed_key(&auth, self.seed_name).map_err(|failure| failure.to_string())?;
-            let campaigns =
-                answer_of(version, json_drain::exchange(&mut stream, member, key, &request)).await?;
-            let not_saved = must_save.then(|| "a Python member has no file for a drain".to_owned());
-            return Ok(Report { campaigns: Some(campaigns), not_saved });
-        }
         if version.supports(Feature::Operators) {
             let message = LinkMessage::Change(ChangeMessage::Request(Box::new(request)));
             return answer_of(version, exchange(&mut stream, message)).await;

@@ -51,11 +51,9 @@ pub(super) fn messages(fixture: &mut Fixture, name: &str) {
 /// Checks that `change`, a command with `{}` for the member, says why it cannot change a JSON member.
 ///
 /// Unlike ca2e877, the older member can decode the request. The rolling upgrade test covers that release.
-fn assert_json_members_refuse(fixture: &Fixture, change: &str, reason: &str) {
+fn assert_json_members_refuse(fixture: &Fixture, change: &str) {
     for member in fixture.members.iter().filter(|member| member.protocol == Protocol::Json) {
-        // The member without a name runs the client of ca2e877.
-        let reason = if member.name.is_some() { reason } else { "uses the JSON protocol" };
-        fixture.assert_fails(&change.replace("{}", &member.address.to_string()), reason);
+        fixture.assert_fails(&change.replace("{}", &member.address.to_string()), "uses the JSON protocol");
     }
 }
 
@@ -72,7 +70,7 @@ pub(super) fn drain(fixture: &mut Fixture, name: &str) {
     fixture.wait_for_state();
     assert_eq!(fixture.stdout(&format!("{name} {web} --undo")), format!("{web} is not draining\n"));
     fixture.member("web").is_draining = false;
-    assert_json_members_refuse(fixture, &format!("{name} {{}}"), "its program does not allow a drain");
+    assert_json_members_refuse(fixture, &format!("{name} {{}}"));
 }
 
 /// `end_draining` undoes this case.
@@ -93,7 +91,7 @@ pub(super) fn tag(fixture: &mut Fixture, name: &str) {
     let web = fixture.member("web").address;
     assert_eq!(fixture.stdout(&format!("{name} {web} name=renamed")), format!("changed the tags of {web}\n"));
     fixture.member("web").name = Some("renamed");
-    assert_json_members_refuse(fixture, &format!("{name} {{}} a=b"), "uses the JSON protocol");
+    assert_json_members_refuse(fixture, &format!("{name} {{}} a=b"));
 }
 
 pub(super) fn edit_tags(fixture: &mut Fixture, name: &str) {

@@ -1,7 +1,6 @@
 //! Compatibility guards: the stores, files and frames of the releases keep their meaning. See `released/README.md`.
 
 mod archive;
-mod extension;
 mod migration;
 mod registrations;
 mod stores;

@@ -12,8 +12,8 @@ use crate::common::ClusterLogs;
 const DOCUMENT: &str = include_str!("../../../docs/reference/wire.md");
 
 /// Returns each documented conversation as its counterpart and its messages. The flag is true for a sent message.
-pub(super) fn conversations(page: &'static str) -> Vec<(&'static str, Vec<(bool, Value)>)> {
-    let blocks = page.split("```conversation ").skip(1);
+fn conversations() -> Vec<(&'static str, Vec<(bool, Value)>)> {
+    let blocks = DOCUMENT.split("```conversation ").skip(1);
     let parsed = blocks.map(|block| {
         let (counterpart, lines) = block.split("```").next().unwrap().split_once('\n').unwrap();
         let parse = |line: &'static str| {
@@ -37,7 +37,7 @@ fn with_cluster_addresses(mut message: Value, ports: &BTreeMap<u64, (String, u16
     message
 }
 
-pub(super) fn fields(message: &Value) -> BTreeSet<&String> {
+fn fields(message: &Value) -> BTreeSet<&String> {
     message.as_object().unwrap().keys().collect()
 }
 
@@ -73,7 +73,7 @@ fn documented_conversations_match_real_nodes() {
     ]);
     let with_seed = connect(seed);
     let with_peer = connect(peer);
-    let conversations = conversations(DOCUMENT);
+    let conversations = conversations();
     let answers = &conversations.iter().find(|(counterpart, _)| *counterpart == "listener").unwrap().1;
     let [(false, ping), (true, pong)] = &answers[..] else { panic!("expected a ping and its pong") };
     let ping = ping.clone();

@@ -11,7 +11,6 @@
 
 mod deaths;
 mod documented;
-mod extension;
 mod json_peer;
 mod links;
 mod membership;

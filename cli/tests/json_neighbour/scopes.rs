@@ -1,14 +1,14 @@
-//! Restricted tokens and their refusals, as a JSON client of a secure cluster sees them.
+//! What a JSON client of a secure cluster sees: restricted tokens, and the refusal of the extension of 0.5.0.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::base::clock::{entropy, wall};
+use coterie_common::base::clock::{entropy, sleep_thread, wall};
 use coterie_common::base::limits::SCOPE_BYTES_MAX;
 use coterie_common::net::key_file::read_key;
 use coterie_common::net::{Authenticator, Identity, Stream, listener, tcp};
-use coterie_common::{Address, Proof, Restriction, Rights, Scope, SecretKey, Token, Wire};
+use coterie_common::{Address, Restriction, Rights, Scope, SecretKey, Token, Wire};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 
 use super::wire::frame;
 use crate::cluster::secure::key_of;
-use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster, wait_for_success};
+use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster, command, wait_for_success, wait_until};
 
 async fn read(stream: &mut Stream) -> std::io::Result<Value> {
     let mut payload = vec![0; usize::try_from(stream.read_u32().await?).unwrap()];
@@ -40,18 +40,16 @@ async fn answer_pings(mut stream: Stream, own: Address) -> std::io::Result<()> {
     }
 }
 
-/// An extended session with the first seed. Only its TLS comes from the product.
+/// A session with the first seed. Only its TLS comes from the product.
 struct Client {
     session: Stream,
-    key: SecretKey,
     own: Address,
-    incarnation: u8,
 }
 
 impl Client {
-    async fn connect(cluster: &TestCluster, version: u8) -> Self {
+    async fn connect(cluster: &TestCluster) -> Self {
         let key = SecretKey::from_bytes(entropy());
-        let auth = Authenticator::secure(&key.clone().into(), []).unwrap();
+        let auth = Authenticator::secure(&key.into(), []).unwrap();
         let socket = tcp::bind(SocketAddr::new(cluster.ip, 0)).unwrap();
         let own = Address::from(socket.local_addr().unwrap());
         let (arrivals, mut streams) = mpsc::channel(16);
@@ -62,45 +60,25 @@ impl Client {
             }
         });
         let session = auth.dial(cluster.address(0), Identity::Any(Wire::Json), DEADLINE).await.unwrap();
-        let mut client = Client { session, key, own, incarnation: 0 };
-        client.send(json!({"type": "COTERIE_EXTEND", "version": version, "release": "test"})).await;
-        client.send(json!({"type": "COTERIE_CLUSTER", "cluster": null})).await;
-        client
+        Client { session, own }
     }
 
-    /// Sends `message` with this client's address.
-    async fn send(&mut self, mut message: Value) {
-        (message["ip"], message["port"]) = (self.own.ip().to_string().into(), self.own.port().into());
+    /// Sends `message` with this client's address, in the fields that begin with `prefix`.
+    async fn send(&mut self, prefix: &str, mut message: Value) {
+        message[format!("{prefix}ip")] = self.own.ip().to_string().into();
+        message[format!("{prefix}port")] = self.own.port().into();
         write(&mut self.session, &message).await.unwrap();
     }
 
-    /// Sends a request whose signed bytes are `action`, the member's ID, and `rest`.
-    async fn send_signed(&mut self, action: u8, rest: &[u8], mut message: Value) {
-        let std::net::IpAddr::V4(ip) = self.own.ip() else { panic!("the test cluster uses IPv4") };
-        let port = self.own.port().to_le_bytes();
-        let id = [&[0][..], &ip.octets(), &[0xfb], &port, &[self.incarnation]].concat();
-        let bytes = [b"\x1ccoterie: a member's own wish", &[action][..], &id, rest].concat();
-        message["proof"] = Proof::new(&self.key, &bytes).to_string().into();
-        message["incarnation"] = self.incarnation.into();
-        self.send(message).await;
+    async fn receive(&mut self) -> Value {
+        tokio::time::timeout(DEADLINE, read(&mut self.session)).await.expect("an answer").unwrap()
     }
 
-    /// Reads until a message of one of these types arrives.
-    async fn expect(&mut self, kinds: &[&str]) -> Value {
-        loop {
-            let message = tokio::time::timeout(DEADLINE, read(&mut self.session)).await;
-            let message = message.unwrap_or_else(|_| panic!("none of {kinds:?} arrived")).unwrap();
-            if kinds.iter().any(|kind| message["type"] == *kind) {
-                return message;
-            }
-        }
-    }
-
-    /// Registers, and returns the scope or the final rejection, or the admission if neither precedes it.
-    async fn register(&mut self, token: &str, tags: Value) -> Value {
+    /// Registers, and returns the admission or the final rejection.
+    async fn register(&mut self, token: &str) -> Value {
         for _ in 0..5 {
-            self.send(json!({"type": "COTERIE_REGISTER", "life": 0, "token": token, "tags": tags})).await;
-            let answer = self.expect(&["COTERIE_SCOPE", "COTERIE_ADMITTED", "REGISTER_RESPONSE"]).await;
+            self.send("", json!({"type": "REGISTER_REQUEST", "token": token})).await;
+            let answer = self.receive().await;
             if answer["retry"] != true {
                 return answer;
             }
@@ -108,24 +86,14 @@ impl Client {
         panic!("every registration was rejected");
     }
 
-    /// Records the incarnation, and returns this member's tags.
-    fn on_admitted(&mut self, admission: &Value) -> Value {
-        self.incarnation = u8::try_from(admission["incarnation"].as_u64().unwrap()).unwrap();
-        let members = admission["members"].as_array().unwrap();
-        members.iter().find(|member| member["port"] == self.own.port()).unwrap()["tags"].clone()
-    }
-
-    async fn request_web_and_db(&mut self) {
-        let services = json!({"db": {"port": 81, "healthy": true}, "web": {"port": 80, "healthy": true}});
-        let request =
-            json!({"type": "COTERIE_SET_SERVICES", "sequence": 1, "services": services, "draining": false});
-        self.send_signed(3, b"\x01\x02\x02db\x51\x01\x03web\x50\x01\x00", request).await;
-    }
-
-    async fn request_jobs_and_cron(&mut self) {
-        let campaigns = json!([{"number": 1, "election": "jobs"}, {"number": 2, "election": "cron"}]);
-        let request = json!({"type": "COTERIE_SET_CAMPAIGNS", "sequence": 1, "campaigns": campaigns});
-        self.send_signed(2, b"\x01\x02\x01\x04jobs\x02\x04cron", request).await;
+    /// Sends the first frames of the Python package of 0.5.0, and returns the answer.
+    async fn announce_extension(&mut self) -> Value {
+        let extend = json!({"type": "COTERIE_EXTEND", "version": 7, "release": "python-0.5.0"});
+        for frame in [extend, json!({"type": "COTERIE_CLUSTER", "cluster": null})] {
+            write(&mut self.session, &frame).await.unwrap();
+        }
+        self.send("from_", json!({"type": "PING", "nonce": 7})).await;
+        self.receive().await
     }
 }
 
@@ -152,85 +120,8 @@ fn largest_restriction() -> Restriction {
     restriction
 }
 
-const NO_DB: &str = "the token does not allow service db; it allows web";
-const NO_CRON: &str = "the token does not allow election cron; it allows jobs";
-const FIXED: &str = "the token fixes the tag team=a, so it cannot be changed or removed";
-
-async fn check_version_5(cluster: &TestCluster, token: &str) {
-    let mut client = Client::connect(cluster, 5).await;
-    let rejection = client.register(token, json!({"team": "b"})).await;
-    assert_eq!(rejection["reason"], format!("not_allowed: {FIXED}"));
-
-    let scope = client.register(token, json!({})).await;
-    assert_eq!(scope, json!({"type": "COTERIE_SCOPE", "fixed_tags": {"team": "a"}}));
-    let admission = client.expect(&["COTERIE_ADMITTED"]).await;
-    assert_eq!(client.on_admitted(&admission), json!({"team": "a"}));
-
-    let after = client.incarnation;
-    client.send_signed(1, &[after, 0], json!({"type": "COTERIE_SET_TAGS", "after": after, "tags": {}})).await;
-    assert_eq!(
-        client.expect(&["COTERIE_TAGS_REJECTED"]).await,
-        json!({"type": "COTERIE_TAGS_REJECTED", "tags": {}, "reason": "not_allowed", "detail": FIXED})
-    );
-
-    // A repeated update gets the same answer.
-    for _ in 0..2 {
-        client.request_web_and_db().await;
-        let refused = json!([{"name": "db", "reason": "not_allowed", "detail": NO_DB}]);
-        assert_eq!(
-            client.expect(&["COTERIE_SERVICES_REFUSED"]).await,
-            json!({"type": "COTERIE_SERVICES_REFUSED", "sequence": 1, "refused": refused})
-        );
-
-        client.request_jobs_and_cron().await;
-        let answers = ["COTERIE_CAMPAIGNS_REFUSED", "COTERIE_CAMPAIGNS_UPDATED"];
-        let refused = json!([{"number": 2, "reason": "not_allowed", "detail": NO_CRON}]);
-        assert_eq!(
-            client.expect(&answers).await,
-            json!({"type": answers[0], "sequence": 1, "refused": refused})
-        );
-        assert_eq!(client.expect(&answers).await, json!({"type": answers[1], "sequence": 1}));
-    }
-
-    client.send(json!({"type": "COTERIE_VIEW_REQUEST", "linearizable": true})).await;
-    let catalog = client.expect(&["COTERIE_CATALOG"]).await;
-    assert_eq!(catalog["members"][0]["services"], json!({"web": {"port": 80, "healthy": true}}));
-}
-
-async fn check_version_4(cluster: &TestCluster, token: &str) {
-    let mut client = Client::connect(cluster, 4).await;
-    let admission = client.register(token, json!({})).await;
-    assert_eq!(client.on_admitted(&admission), json!({"team": "a"}));
-
-    client.request_web_and_db().await;
-    assert_eq!(
-        client.expect(&["COTERIE_SERVICES_REFUSED", "COTERIE_SERVICES_REJECTED"]).await,
-        json!({"type": "COTERIE_SERVICES_REJECTED", "sequence": 1, "reason": "not_allowed", "detail": NO_DB})
-    );
-    client.request_jobs_and_cron().await;
-    assert_eq!(
-        client.expect(&["COTERIE_CAMPAIGNS_REFUSED", "COTERIE_CAMPAIGNS_UPDATED"]).await,
-        json!({"type": "COTERIE_CAMPAIGNS_UPDATED", "sequence": 1, "reason": "not_allowed", "detail": NO_CRON})
-    );
-}
-
-async fn check_read_only(cluster: &TestCluster) {
-    let token = sign(cluster, Restriction { name: None, rights: Rights::ReadOnly });
-    let mut client = Client::connect(cluster, 5).await;
-    client.send(json!({"type": "COTERIE_AUTHORIZE", "token": token})).await;
-    client.send(json!({"type": "COTERIE_VIEW_REQUEST", "linearizable": true})).await;
-    let view = client.expect(&["COTERIE_VIEW", "COTERIE_CLOSE"]).await;
-    assert_eq!((&view["type"], &view["members"]), (&json!("COTERIE_VIEW"), &json!([])));
-
-    let rejection = Client::connect(cluster, 5).await.register(&token, json!({})).await;
-    let reason =
-        "not_allowed: the token is read-only, so it cannot join; create a join token with `coterie token`";
-    assert_eq!(rejection["reason"], reason);
-}
-
-#[test]
-fn restricted_tokens_bind_json_clients_of_each_version() {
-    let cluster = TestCluster::form_secure_with(3, 0, &LONG_TIMEOUTS);
+fn ready_cluster(seeds: usize) -> TestCluster {
+    let cluster = TestCluster::form_secure_with(seeds, 0, &LONG_TIMEOUTS);
     // A seed knows the leader before it has applied the bootstrap, and rejects readers until then.
     let list = coterie_local_cluster::directory::seed_list_path(cluster.path());
     wait_for_success(&[
@@ -240,10 +131,44 @@ fn restricted_tokens_bind_json_clients_of_each_version() {
         "--config",
         list.to_str().unwrap(),
     ]);
-    let token = sign(&cluster, largest_restriction());
-    Runtime::new().unwrap().block_on(async {
-        check_read_only(&cluster).await;
-        check_version_5(&cluster, &token).await;
-        check_version_4(&cluster, &token).await;
+    cluster
+}
+
+/// Runs a command in the cluster's directory, and returns its stdout followed by its stderr.
+fn run(cluster: &TestCluster, line: &str) -> String {
+    let output = command().args(line.split(' ')).current_dir(cluster.path()).output().unwrap();
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+#[test]
+fn restricted_tokens_bind_json_clients() {
+    let (cluster, runtime) = (ready_cluster(1), Runtime::new().unwrap());
+    let mut client = runtime.block_on(Client::connect(&cluster));
+    let read_only = sign(&cluster, Restriction { name: None, rights: Rights::ReadOnly });
+    let reason =
+        "not_allowed: the token is read-only, so it cannot join; create a join token with `coterie token`";
+    assert_eq!(runtime.block_on(client.register(&read_only))["reason"], reason);
+
+    let admission = runtime.block_on(client.register(&sign(&cluster, largest_restriction())));
+    assert_eq!(admission["status"], "ok", "{admission}");
+    let members = run(&cluster, "members");
+    assert!(members.contains(" team=a"), "{members}");
+    let drain = run(&cluster, &format!("drain {}", client.own));
+    assert!(drain.contains("uses the JSON protocol, so only its own program can change it"), "{drain}");
+}
+
+#[test]
+fn old_package_is_refused_and_listed_by_another_seed() {
+    let (cluster, runtime) = (ready_cluster(3), Runtime::new().unwrap());
+    let mut client = runtime.block_on(Client::connect(&cluster));
+    let problem = format!("WARN  {} uses the Python package of 0.5.0 or older", client.own);
+    wait_until("the problem in `coterie doctor`", || {
+        let answer = runtime.block_on(client.announce_extension());
+        assert_eq!((&answer["type"], &answer["retry"]), (&json!("REGISTER_RESPONSE"), &json!(false)));
+        let reason = answer["reason"].as_str().unwrap();
+        assert!(reason.ends_with("install the Python package of 0.6.0 or later"), "{reason}");
+        // A session may register ten times per second.
+        sleep_thread(Duration::from_millis(200));
+        run(&cluster, &format!("doctor --seed {}", cluster.address(1))).contains(&problem)
     });
 }

@@ -4,7 +4,7 @@
 //! If the release has shard groups and registered instances, every peer owns shards and has an instance. One more
 //! peer then serves Consul's API and DNS, exchanges broadcasts, and is upgraded with its registrations file.
 //! If the release has a history and service files, the seeds keep that history, and that peer also goes back to the release.
-//! Two Python members then stay through the upgrade too. They need `python3` with `cryptography`.
+//! A Python member then stays through the upgrade too. It needs `python3`, and the package built in `clients/python`.
 //! If the release has operators' tokens, an operator drains one peer before the upgrade, and ends that drain after it.
 //!
 //! The tests need the releases' `coterie` programs in variables such as `COTERIE_PROGRAM_64252871`.
@@ -382,7 +382,7 @@ fn upgrade_from(release: Release, secure: bool) {
         mixed.check_shards_and_instances();
     }
     if mixed.has_files {
-        mixed.add_python_members(release);
+        mixed.add_first_python_member();
     }
     let history = mixed.has_files.then(|| mixed.cluster_events(0));
 
@@ -443,7 +443,7 @@ fn upgrade_from(release: Release, secure: bool) {
     }
     mixed.add_peer(&old);
     if mixed.has_files {
-        mixed.add_python_member("a-late", python::CLIENT.as_ref());
+        mixed.add_python_member("a-late");
     }
     mixed.wait_for_agreement();
 

@@ -1,19 +1,17 @@
-//! Python members with the release's client and with this one. In a secure cluster, they join with a scoped token that the
-//! release has created.
+//! Python members with this commit's package. In a secure cluster, they join with a scoped token that the release has created.
 
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use coterie_local_cluster::NodeProcess;
 use serde_json::Value;
 
+use crate::Mixed;
 use crate::common::http::{get, http_address};
 use crate::common::wait_until;
-use crate::{Mixed, Release};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// The directory of this commit's client.
+/// The directory of this commit's package.
 pub(crate) const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/python");
 
 /// A process of `member.py`.
@@ -26,7 +24,7 @@ pub(crate) struct PythonMember {
 }
 
 impl Mixed {
-    pub(crate) fn add_python_members(&mut self, release: Release) {
+    pub(crate) fn add_first_python_member(&mut self) {
         if self.cluster.cluster.layout.secure {
             let scope =
                 "--tag team=a --service a-* --allow-tag name=a-* --allow-tag port=* --allow-tag other_team=*";
@@ -37,23 +35,15 @@ impl Mixed {
             let (is_done, text) = self.run(&self.old, &create);
             assert!(is_done, "{text}");
         }
-        let released = self.cluster.path().join("python");
-        std::fs::create_dir(&released).unwrap();
-        let archive = format!("{ROOT}/released/{}/python-client.tar.gz", release.commit);
-        assert!(
-            Command::new("tar").args(["-xzf", &archive]).current_dir(&released).status().unwrap().success()
-        );
-        self.add_python_member("a-old", &released);
-        self.add_python_member("a-new", CLIENT.as_ref());
+        self.add_python_member("a-new");
     }
 
-    /// Starts a member with the package in the directory `client`.
-    pub(crate) fn add_python_member(&mut self, name: &'static str, client: &Path) {
+    pub(crate) fn add_python_member(&mut self, name: &'static str) {
         let mut command = Command::new("python3");
         command
             .args(["-B", &format!("{ROOT}/cli/tests/rolling_upgrade/member.py")])
             .args([&self.cluster.ip.to_string(), name])
-            .env("PYTHONPATH", client)
+            .env("PYTHONPATH", CLIENT)
             .current_dir(self.cluster.path())
             .stdin(Stdio::piped());
         let process = NodeProcess::spawn(&mut command).unwrap();

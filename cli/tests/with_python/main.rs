@@ -1,6 +1,6 @@
 //! Runs the cases of `cli/tests/everything` with two Python members in the cluster, and tests Python clients of a peer's socket.
 //!
-//! This program needs `python3` with `cryptography`, so `cargo test --workspace` omits it and `.ci/run` names it.
+//! This program needs `python3` with `cryptography`, and the package built in `clients/python`. So `cargo test --workspace` omits it and `.ci/run` names it.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
@@ -35,12 +35,12 @@ fn every_command_and_route_works_with_python_members() {
     assert!(has_tools.is_ok_and(|status| status.success()), "this test needs python3 with `cryptography`");
     let mut fixture = Fixture::start();
 
-    let member = fixture.new_member(Protocol::Json, Some("python"));
+    let member = fixture.new_member(Protocol::Latest, Some("python"));
     let member = Expected { web_port: Some(8_003), leads: Some("reports"), ..member };
     let mut command = python(&Path::new(ROOT).join("clients/python"), &member);
     fixture.add_member(command.args(["python", "8003", "reports"]), member);
 
-    // The client of ca2e877 has only the basic protocol.
+    // The client of ca2e877 is a JSON member.
     let client = tempfile::tempdir().unwrap();
     let archive = format!("{ROOT}/released/ca2e877/python-client.tar.gz");
     assert!(Command::new("tar").args(["-xzf", &archive]).current_dir(&client).status().unwrap().success());

@@ -26,7 +26,6 @@ use crate::{
 
 /// A kind of record. A member has at most one record of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
 pub enum RecordKind {
     /// A member's candidacies in shard groups. Each group is a topic.
     ShardGroups,
@@ -75,7 +74,6 @@ impl RecordKind {
 
 /// The state that a member wants the seeds to hold for it. It consists of numbered items.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
 pub enum Record {
     /// The member's candidacies, in ascending order of their numbers.
     ShardGroups(Vec<Candidacy>),

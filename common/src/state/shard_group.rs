@@ -23,7 +23,6 @@ pub struct Candidacy {
     /// The number of shards that the member expects the group to have.
     pub shards: u32,
     /// Whether the member is handing its shards over. The candidacy then gets no more.
-    #[serde(rename = "withdrawing")]
     pub is_withdrawing: bool,
     /// The shards on which the member has stopped working, each with its token.
     pub released: Vec<(u32, u64)>,

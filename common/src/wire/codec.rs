@@ -54,12 +54,46 @@ pub fn decode(payload: &[u8]) -> Result<Decoded, CodecError> {
     }
 }
 
+/// Decodes the payloads of one connection.
+///
+/// A seed refuses a client that announces the JSON extension of release 0.5.0. That client names itself only in its
+/// `PING`, and with a scoped token it never registers after a `PONG`. At a seed, that `PING` therefore becomes a
+/// registration, whose rejection the client shows to its user.
+#[derive(Debug)]
+pub struct Decoder {
+    is_at_seed: bool,
+    has_announced_extension: bool,
+}
+
+impl Decoder {
+    /// Creates the decoder of a new connection.
+    pub fn new(is_at_seed: bool) -> Self {
+        Decoder { is_at_seed, has_announced_extension: false }
+    }
+
+    /// Decodes the payload of the next frame.
+    pub fn decode(&mut self, payload: &[u8]) -> Result<Decoded, CodecError> {
+        let mut decoded = decode(payload)?;
+        match (decoded.wire, &decoded.message) {
+            (Wire::Json, Some(Message::Versions(_))) => self.has_announced_extension = true,
+            (Wire::Json, Some(Message::Ping { .. })) if self.is_at_seed && self.has_announced_extension => {
+                decoded.message = json::decode_ping_as_registration(payload)?;
+            }
+            _ => {}
+        }
+        Ok(decoded)
+    }
+}
+
 /// Encodes `message` from the sender `me` as length-prefixed frames.
 ///
 /// The result is empty if `wire` is JSON and the message has no JSON form.
 pub fn encode(message: &Message, wire: Wire, me: Address) -> Bytes {
     let mut out = BytesMut::new();
-    let put_frame = |payload: Vec<u8>| put_frame(&mut out, &payload);
+    let put_frame = |payload: Vec<u8>| {
+        out.put_u32(payload.len() as u32);
+        out.put_slice(&payload);
+    };
     match (wire, message) {
         (Wire::Native, Message::Versions(build)) => {
             json::encode_versions(build).into_iter().for_each(put_frame);
@@ -74,16 +108,4 @@ pub fn encode(message: &Message, wire: Wire, me: Address) -> Bytes {
         (Wire::Json, _) => json::encode(message, me).into_iter().for_each(put_frame),
     }
     out.freeze()
-}
-
-/// Like [`encode`], for a JSON session whose client has announced the extension.
-pub fn encode_extended(message: &Message, me: Address) -> Bytes {
-    let mut out = BytesMut::new();
-    json::extension::encode(message, me).iter().for_each(|payload| put_frame(&mut out, payload));
-    out.freeze()
-}
-
-fn put_frame(out: &mut BytesMut, payload: &[u8]) {
-    out.put_u32(payload.len() as u32);
-    out.put_slice(payload);
 }

@@ -131,7 +131,6 @@ impl Player {
             "exit" => SessionMessage::Exit(ExitMessage::Report(self.exit_report(rest))),
             "witness" => SessionMessage::Exit(ExitMessage::WitnessRequest(words::id(rest.at(0)))),
             "tokens" => SessionMessage::TokensRequest,
-            "short-timeouts" => SessionMessage::SilenceMax(Duration::ZERO),
             "status" => SessionMessage::StatusRequest,
             "history" => SessionMessage::PastRequest,
             "events" => SessionMessage::History(HistoryMessage::Request(Box::default())),

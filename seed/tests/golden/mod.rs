@@ -58,7 +58,6 @@
 //! ```
 //! Native sessions and connected seeds send a keepalive every second, until `mute 1` or `mute s1`. The trace omits it.
 
-mod digests;
 mod input;
 mod sessions;
 mod show;

@@ -38,23 +38,6 @@ fn broadcast_over_the_limit_is_rejected() {
 }
 
 #[test]
-fn batched_join_precedes_the_pong_of_a_json_client() {
-    let mut player = follower(40);
-    for number in 1..=40 {
-        player.play(&format!("{number} observe"));
-    }
-    player.play("50 json versions 1-7");
-    player.play("50 json observe");
-    player.play("50 drained");
-    assert!(player.play("commit 43 join 6001 run_id=7").concat().contains("push"));
-    player.play("50 drained");
-    assert!(!player.play("commit 44 join 6002 run_id=8").concat().contains("push"));
-    let answer = player.play("50 json ping 0").concat();
-    let (push, pong) = (answer.find("joined=6002"), answer.find("pong"));
-    assert!(push.is_some() && push < pong, "{answer}");
-}
-
-#[test]
 fn every_admission_on_one_session_is_sent() {
     let mut player = follower(2_000);
     player.play("9 versions 1-7");

@@ -371,21 +371,6 @@ fn full_batch_of_admissions_does_not_wait() {
 }
 
 #[test]
-fn json_client_gets_its_pending_changes_with_a_ping() {
-    let mut fleet = Fleet::new(100, 0);
-    let send = |fleet: &mut Fleet, message| {
-        fleet.step(fleet.seed.now(), Input::Session { session: SessionId(500), wire: Wire::Json, message });
-    };
-    send(&mut fleet, Message::Versions(Build::own(Version::FOURTH)));
-    send(&mut fleet, Message::Session(SessionMessage::Observe { linearizable: false }));
-    fleet.commit(admission(100, 0));
-    fleet.commit(admission(101, 0));
-    assert_eq!(fleet.take_pushes(), [101]);
-    send(&mut fleet, Message::Ping { nonce: 0 });
-    assert_eq!(fleet.take_pushes(), [1]);
-}
-
-#[test]
 fn awaited_changes_follow_the_push_in_flight_without_a_pause() {
     let mut fleet = Fleet::new(100, 0);
     let now = fleet.seed.now();

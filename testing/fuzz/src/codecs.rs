@@ -1,6 +1,6 @@
 //! Fuzzes the codecs. Any payload that decodes must survive a round trip unchanged.
 
-use coterie_common::wire::codec::{decode, encode, encode_extended, from_bytes, to_bytes};
+use coterie_common::wire::codec::{decode, encode, from_bytes, to_bytes};
 use coterie_common::wire::frame::Frames;
 use coterie_common::wire::message::{MeshMessage, Observations, Verdicts};
 use coterie_common::{Address, Message, Wire};
@@ -50,11 +50,6 @@ fn check_round_trip(input: &[u8], me: Address) {
         assert_eq!(again.as_ref(), Some(&message));
         // JSON cannot represent every message, so check only that encoding does not panic.
         drop(encode(&message, Wire::Json, me));
-        // Every frame of an extended session must fit the limit, and be an object.
-        frames.buffer().extend_from_slice(&encode_extended(&message, me));
-        while let Some(frame) = frames.next_frame().unwrap_or_else(|error| panic!("{message:?}: {error}")) {
-            assert!(frame.starts_with(b"{") && frame.ends_with(b"}"), "{message:?} is encoded as {frame:?}");
-        }
     }
     if let Ok(entry) = from_bytes::<Entry>(input) {
         let exits = entry.exits();

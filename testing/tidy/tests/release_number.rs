@@ -19,7 +19,7 @@ fn numbers_after<'a>(text: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a
 fn packages_have_the_workspace_release() {
     for (file, prefix) in [
         ("clients/python/pyproject.toml", "\nversion = \""),
-        ("clients/python/coterie/push_session.py", "\nRELEASE = \"python-"),
+        ("clients/python/Cargo.toml", "\nversion = \""),
         ("clients/node/package.json", "\"version\": \""),
         ("clients/node/README.md", "./coterie-"),
         ("deploy/helm/coterie/Chart.yaml", "\nversion: "),

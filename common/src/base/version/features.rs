@@ -45,8 +45,6 @@ features! {
         ReusableTokens,
         /// An operator drains a member or changes its tags.
         MemberChanges,
-        /// The extension of the JSON protocol. Every seed honours its grants to JSON members.
-        JsonExtension,
     }
     FIFTH {
         /// The seeds assign shards to candidates.

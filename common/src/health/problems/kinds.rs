@@ -126,6 +126,15 @@ kinds! {
                     name, the scope and the expiry of a join token.",
     }
 
+    /// For at least 5 s, the seeds have refused a process that needs the JSON protocol's extension of release 0.5.0.
+    OLD_PACKAGE {
+        name: "old_package",
+        severity: Warning,
+        subject: "member",
+        next_step: "Install the Python package of 0.6.0 or later, and restart those processes. Seeds of 0.6.0 or \
+                    later grant them no lease, and remove them once no older seed serves them.",
+    }
+
     /// A member has died three times, each within 10 minutes of the last.
     MEMBER_RESTARTING {
         name: "member_restarting",

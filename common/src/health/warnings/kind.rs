@@ -30,10 +30,8 @@ pub struct Kind {
 pub enum Nodes {
     /// Only seeds.
     Seeds,
-    /// Peers. Python members raise some of these warnings too.
+    /// Only peers.
     Peers,
-    /// Only Python members.
-    PythonMembers,
     /// Seeds and peers.
     All,
 }

@@ -440,14 +440,6 @@ kinds! {
         is_urgent: true,
     }
 
-    TOKEN_NOT_ACCEPTED {
-        key: "the seeds have not accepted the token in the token file",
-        nodes: Nodes::PythonMembers,
-        detail: Detail::Private,
-        meaning: "The token file is unusable, or the seeds reject its token or do not answer.",
-        remedy: "Follow the member's log, or write another [join token](credentials.md) to the file.",
-    }
-
     CANNOT_ACCEPT {
         key: "cannot accept connections",
         nodes: Nodes::All,

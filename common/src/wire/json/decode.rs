@@ -1,9 +1,10 @@
 //! Converts JSON payloads to messages.
 
+use std::net::IpAddr;
+
 use bytes::Bytes;
 
-use super::fields::{address, invalid_value, parse_proof};
-use super::{Json, JsonError, extension};
+use super::{Json, JsonError};
 use crate::wire::message::{Cause, DeathReport, Joiner, LinkMessage, Rumor, RumorId, SessionMessage};
 use crate::{Address, Build, Incarnation, MemberId, Message, RunId, Timestamp, Version, VersionRange, Wire};
 
@@ -11,11 +12,20 @@ use crate::{Address, Build, Incarnation, MemberId, Message, RunId, Timestamp, Ve
 pub(crate) fn decode(payload: &[u8]) -> Result<(Wire, Option<Message>), JsonError> {
     let json = serde_json::from_slice(payload)?;
     let wire = if let Json::CoterieVersions { .. } = json { Wire::Native } else { Wire::Json };
-    let message = if let Json::Unknown = json { extension::decode(payload)? } else { basic(json)? };
-    Ok((wire, message))
+    Ok((wire, to_message(json)?))
 }
 
-fn basic(json: Json) -> Result<Option<Message>, JsonError> {
+/// Decodes a `PING` as a registration of its sender. Any other type keeps its meaning.
+pub(crate) fn decode_ping_as_registration(payload: &[u8]) -> Result<Option<Message>, JsonError> {
+    to_message(match serde_json::from_slice(payload)? {
+        Json::Ping { from_ip: ip, from_port: port, .. } => {
+            Json::RegisterRequest { ip, port, life: None, token: None }
+        }
+        other => other,
+    })
+}
+
+fn to_message(json: Json) -> Result<Option<Message>, JsonError> {
     let session = |message| Some(Message::Session(message));
     let link = |message| Some(Message::Link(message));
     Ok(match json {
@@ -47,7 +57,6 @@ fn basic(json: Json) -> Result<Option<Message>, JsonError> {
             cluster: None,
         }),
         gossip @ Json::Gossip { .. } => link(LinkMessage::Gossip(rumor(gossip)?)),
-        Json::CoterieSync(sync) => sync.parse()?.map(LinkMessage::Sync).and_then(link),
         Json::Ping { nonce, .. } => Some(Message::Ping { nonce: nonce.unwrap_or(0) }),
         Json::Pong { from_ip, from_port, nonce, life: run_id, incarnation } => Some(Message::Pong {
             nonce: nonce.unwrap_or(0),
@@ -77,18 +86,25 @@ fn basic(json: Json) -> Result<Option<Message>, JsonError> {
             responder: address("responder_ip", &responder_ip, responder_port)?,
         }),
         Json::CoterieVersions { min, max, release } => {
-            let build = Build { versions: VersionRange { min: Version(min), max: Version(max) }, release };
-            if !build.is_valid() {
-                let value = format!("{} {:.80}", build.versions, build.release);
-                return Err(invalid_value("versions", value, "a range and a release number"));
-            }
-            Some(Message::Versions(build))
+            Some(versions(VersionRange { min: Version(min), max: Version(max) }, release)?)
+        }
+        Json::CoterieExtend { version, release } => {
+            Some(versions(VersionRange::up_to(Version(version)), release)?)
         }
         Json::RegisterResponse { .. }
         | Json::PeerListResponse { .. }
         | Json::DeadConfirmed { .. }
         | Json::Unknown => None,
     })
+}
+
+fn versions(versions: VersionRange, release: String) -> Result<Message, JsonError> {
+    let build = Build { versions, release };
+    if !build.is_valid() {
+        let value = format!("{} {:.80}", build.versions, build.release);
+        return Err(invalid_value("versions", value, "a range and a release number"));
+    }
+    Ok(Message::Versions(build))
 }
 
 fn rumor(gossip: Json) -> Result<Rumor, JsonError> {
@@ -112,13 +128,24 @@ fn rumor(gossip: Json) -> Result<Rumor, JsonError> {
         return Err(invalid_value("id", id, "the SHA-256 of the origin, incarnation, seq and content"));
     }
     let content = Bytes::from(content);
-    let proof = parse_proof(proof)?;
+    let parse =
+        |proof: String| proof.parse().map_err(|()| invalid_value("proof", proof, "a key and a signature"));
+    let proof = proof.map(parse).transpose()?.map(Box::new);
     Ok(Rumor { id: expected, origin, incarnation, sequence, via, content, proof })
 }
 
 /// Returns the ID of a member. Without an `incarnation`, the ID means the current member at `address`.
 fn member_id(address: Address, incarnation: Option<u64>) -> MemberId {
     MemberId { address, incarnation: Incarnation(incarnation.unwrap_or(0)) }
+}
+
+fn address(field: &'static str, ip: &str, port: u16) -> Result<Address, JsonError> {
+    let parsed = ip.parse::<IpAddr>().map_err(|_| invalid_value(field, ip.to_owned(), "an IP address"))?;
+    Ok(Address::new(parsed, port))
+}
+
+fn invalid_value(field: &'static str, value: String, expected: &'static str) -> JsonError {
+    JsonError::Value { field, value, expected }
 }
 
 #[cfg(test)]

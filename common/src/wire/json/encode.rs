@@ -1,6 +1,5 @@
 //! Converts messages to JSON payloads.
 
-use super::sync::JsonSync;
 use super::{Json, JsonPeer};
 use crate::base::limits::FRAME_BYTES_MAX;
 use crate::wire::message::{LinkMessage, Registration, Roster, RumorId, SessionMessage};
@@ -73,9 +72,11 @@ fn encode_link(message: &LinkMessage, me: Address) -> Option<Json> {
             responder_port: responder.port(),
             incarnation: incarnation_of(*suspect),
         }),
-        LinkMessage::Sync(message) => Some(Json::CoterieSync(JsonSync::new(message))),
         // JSON has no form for these. A JSON client that gets no vote asks other peers.
-        LinkMessage::Recent(_) | LinkMessage::Want(_) | LinkMessage::SuspectUndecided { .. } => None,
+        LinkMessage::Recent(_)
+        | LinkMessage::Want(_)
+        | LinkMessage::Sync(_)
+        | LinkMessage::SuspectUndecided { .. } => None,
         // Only the operator tools use these, and they use the binary protocol.
         LinkMessage::RoundTripRequest(_)
         | LinkMessage::RoundTrip(_)

@@ -2,17 +2,14 @@
 //!
 //! Existing clients depend on the field names, so they never change. Added fields are optional in both directions.
 //! Unknown fields and unknown `type`s are ignored. Messages that have no JSON form, such as whole views, exchanges of
-//! recent gossip and messages between seeds, are not sent to JSON clients. A client that announces the extension gets more.
+//! recent gossip and messages between seeds, are not sent to JSON clients.
 
 mod decode;
 mod encode;
-pub(crate) mod extension;
-mod fields;
-mod sync;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use decode::decode;
+pub(crate) use decode::{decode, decode_ping_as_registration};
 pub(crate) use encode::{encode, encode_versions};
 
 /// An error in decoding a JSON payload.
@@ -135,8 +132,11 @@ enum Json {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         incarnation: Option<u64>,
     },
-    /// Sent only on a link whose JSON member has asked for it.
-    CoterieSync(sync::JsonSync),
+    /// The first frame of a client that needs the extension of releases 0.1.1 to 0.5.0. The seeds refuse that client.
+    CoterieExtend {
+        version: u8,
+        release: String,
+    },
     /// Only native nodes send it.
     CoterieVersions {
         min: u8,

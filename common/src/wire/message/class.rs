@@ -82,7 +82,6 @@ impl SessionMessage {
 
             SessionMessage::Cluster(_)
             | SessionMessage::Authorize(_)
-            | SessionMessage::SilenceMax(_)
             | SessionMessage::Neighbours(_)
             | SessionMessage::HealthScore(_)
             | SessionMessage::ViewDigest(_)
@@ -117,6 +116,7 @@ impl SessionMessage {
             | SessionMessage::Seeds { .. }
             | SessionMessage::Status(_)
             | SessionMessage::PingEvery(_)
+            | SessionMessage::SilenceMax(_)
             | SessionMessage::Leads(_)
             | SessionMessage::Lease(_)
             | SessionMessage::ClusterVersion(_)

@@ -18,9 +18,9 @@ use crate::{MemberId, Proof, RunId, SecretKey};
 /// A message of the comparison and repair of broadcasts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum SyncMessage {
-    /// States on a JSON link that the sender understands these messages. Native peers state their versions instead.
+    /// Not sent. It keeps the numbers of the later variants.
     Begin,
-    /// A broadcast with its age. Its JSON form carries any bytes.
+    /// A broadcast with its age.
     Rumor {
         /// The broadcast.
         rumor: Rumor,

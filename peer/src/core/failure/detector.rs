@@ -91,7 +91,7 @@ pub(super) struct PingAnswer {
 pub(super) struct Detector {
     interval: Duration,
     misses_allowed: u32,
-    /// The protocol whose rules apply. A JSON member that has announced short timeouts counts as native.
+    /// The neighbour's protocol.
     wire: Wire,
     role: PingRole,
     last_frame_at: Instant,
@@ -138,17 +138,6 @@ impl Detector {
             hello_sent_at: None,
             round_trip: RoundTrip::default(),
         }
-    }
-
-    /// Returns whether the rules of a native link apply.
-    pub(super) fn has_short_timeouts(&self) -> bool {
-        self.wire == Wire::Native
-    }
-
-    /// Applies the rules of a native link from now on.
-    pub(super) fn shorten_timeouts(&mut self) {
-        self.wire = Wire::Native;
-        self.round_trip.restart_smoothing();
     }
 
     /// Checks that the ping count matches the outstanding ping and that both limits hold.

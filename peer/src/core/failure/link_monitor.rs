@@ -114,17 +114,6 @@ impl LinkMonitor {
         }
     }
 
-    /// Gives a JSON link the timeouts of a native one. Its handshake has no answer, so a ping takes the first round-trip
-    /// sample. Without one, the timeouts would stay at their maximum while the link is busy.
-    pub(super) fn shorten_timeouts(&mut self, cx: &mut Context, link: &Link) {
-        let detector = self.detector(link.id);
-        if !detector.has_short_timeouts() {
-            detector.shorten_timeouts();
-            let nonce = detector.send_untracked_ping(cx.now);
-            cx.send(link.connection, Message::Ping { nonce });
-        }
-    }
-
     /// Replaces the round-trip estimate of a link with a new sample.
     pub(super) fn measure_again(&mut self, cx: &mut Context, link: &Link) {
         let detector = self.detector(link.id);
@@ -185,8 +174,8 @@ impl LinkMonitor {
         }
     }
 
-    /// Pings idle links, and returns the neighbours to suspect with their causes. A JSON member in `busy` is exempt
-    /// unless it has short timeouts, because it may answer nothing while it probes a suspect for this peer.
+    /// Pings idle links, and returns the neighbours to suspect with their causes. A JSON member in `busy` is exempt,
+    /// because it may answer nothing while it probes a suspect for this peer.
     #[must_use]
     pub(super) fn poll_silent(
         &mut self,
@@ -208,7 +197,7 @@ impl LinkMonitor {
         // Both are ordered by address.
         for (link, (id, detector)) in overlay.links().zip(&mut self.detectors) {
             assert_eq!(link.id, *id, "the links and their detectors differ");
-            if !detector.has_short_timeouts() && busy.contains(&link.id.address) {
+            if link.wire == Wire::Json && busy.contains(&link.id.address) {
                 detector.discard_misses(cx.now);
             }
             if suspects_own_isolation && detector.is_exhausted() {

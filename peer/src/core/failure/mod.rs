@@ -114,11 +114,6 @@ impl FailureDetection {
         self.links.record_hello(cx, linked);
     }
 
-    /// Monitors a JSON neighbour like a native one, because it has promised to answer pings at once.
-    pub(crate) fn shorten_timeouts(&mut self, cx: &mut Context, link: &Link) {
-        self.links.shorten_timeouts(cx, link);
-    }
-
     /// Handles the loss of a link's last connection.
     pub(crate) fn handle_link_broken(&mut self, now: Instant, id: MemberId) {
         self.probes.record_break(now, id, self.links.expected_round_trip(id));

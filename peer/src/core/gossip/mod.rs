@@ -271,7 +271,7 @@ impl Gossip {
         }
     }
 
-    /// Sends or announces a new rumor on every link that it has not crossed. The basic JSON protocol carries only UTF-8.
+    /// Sends or announces a new rumor on every link that it has not crossed. The JSON protocol carries only UTF-8.
     ///
     /// A rumor counts as crossed when it is sent. If the connection loses it, the next link has a new number and
     /// repairs the loss.
@@ -286,7 +286,7 @@ impl Gossip {
         for link in overlay.links() {
             let group = match (link.syncs, link.wire) {
                 (true, _) if is_announced => &mut announced,
-                (true, Wire::Native) if age.is_zero() => &mut plain,
+                (true, _) if age.is_zero() => &mut plain,
                 (true, _) => &mut with_age,
                 // Without its age, a rumor from before the join would start a new lifetime there.
                 (false, Wire::Json)
@@ -429,8 +429,7 @@ impl Gossip {
 
 /// Returns what this peer's neighbours can confirm now.
 fn audience(cx: &Context, members: &Membership, overlay: &Overlay) -> Audience {
-    let may_confirm =
-        overlay.links().len() == 0 || overlay.links().any(|link| link.syncs || link.may_begin_sync(cx));
+    let may_confirm = overlay.links().len() == 0 || overlay.links().any(|link| link.syncs);
     if members.view().len() <= 1 {
         Audience::Empty
     } else if may_confirm && cx.config.max_version.supports(Feature::BroadcastRepair) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coterie_common::base::limits::MEMBERS_MAX;
 use coterie_common::wire::message::{LinkMessage, OriginSummary, Span, SyncMessage};
-use coterie_common::{Address, Epoch, MemberId, Message, Wire};
+use coterie_common::{Address, Epoch, MemberId, Message};
 
 use super::fetch::{Request, SPANS_MAX};
 use super::origin::Origin;
@@ -21,9 +21,6 @@ const SUMMARY_ORIGINS_MAX: usize = 64;
 /// An answer to a request ends at this many rumors or bytes. Both are well below the backlog at which a link drops gossip.
 const ANSWER_RUMORS_MAX: usize = 1_024;
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-
-/// An answer on a JSON link is shorter by this factor, because nothing else runs while it is encoded.
-const JSON_COST: usize = 16;
 
 /// The state of the exchange with one neighbour.
 #[derive(Clone, Debug)]
@@ -49,7 +46,7 @@ impl Gossip {
     ) {
         let Some(synced) = self.synced.get_mut(&link.id) else { return cx.count(Counter::FramesOutOfPlace) };
         match message {
-            SyncMessage::Begin => {}
+            SyncMessage::Begin => cx.count(Counter::FramesOutOfPlace),
             SyncMessage::Rumor { rumor, age_ms } => {
                 let source = RumorSource::new(link, cx.now, age_ms);
                 self.handle_rumor(cx, members, overlay, rumor, source);
@@ -127,8 +124,7 @@ impl Gossip {
         self.rumors.origins.handle_request(cx.now, origin);
         let held = self.rumors.origins.get(origin).into_iter();
         let held = held.flat_map(|origin| spans.iter().flat_map(move |span| origin.held_within(*span)));
-        let cost = if link.wire == Wire::Json { JSON_COST } else { 1 };
-        let held: Vec<_> = held.take(ANSWER_RUMORS_MAX / cost).collect();
+        let held: Vec<_> = held.take(ANSWER_RUMORS_MAX).collect();
         let mut bytes = 0;
         for (count, (number, id)) in (1..).zip(held) {
             if let Some((rumor, age_ms)) = self.rumors.serve(cx.now, id, link.number) {
@@ -136,7 +132,7 @@ impl Gossip {
                 cx.count(Counter::GossipRepaired);
                 send(cx, link.connection, SyncMessage::Rumor { rumor, age_ms });
             }
-            if bytes >= ANSWER_BYTES_MAX / cost || count == ANSWER_RUMORS_MAX / cost {
+            if bytes >= ANSWER_BYTES_MAX || count == ANSWER_RUMORS_MAX {
                 served.high = number;
                 break;
             }
@@ -188,13 +184,10 @@ impl Gossip {
             return;
         }
         let mut before = std::mem::take(&mut self.synced);
-        for &Link { id, number, connection, wire, .. } in links() {
+        for &Link { id, number, connection, .. } in links() {
             let new = SyncedLink { number: None, connection, early: BTreeMap::new(), to_confirm: None };
             let mut link = SyncedLink { connection, ..before.remove(&id).unwrap_or(new) };
             if link.number.replace(number) != Some(number) {
-                if wire == Wire::Json {
-                    send(cx, connection, SyncMessage::Begin);
-                }
                 let summary = self.rumors.origins.whole_summary(cx.now, members);
                 send_summary(cx, &[connection], &summary);
                 self.request_confirmation(cx, &[connection]);

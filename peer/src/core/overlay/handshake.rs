@@ -43,8 +43,6 @@ pub(crate) struct ReleasedHello {
     pub(crate) linked: Option<Linked>,
     /// The rumors buffered during the wait, in order. The caller must handle them now.
     pub(crate) rumors: Vec<Rumor>,
-    /// Whether a JSON member announced the extension during the wait.
-    pub(crate) is_extended: bool,
 }
 
 impl Overlay {
@@ -240,7 +238,7 @@ impl Overlay {
             }
             self.links_made += 1;
             let number = LinkNumber(self.links_made);
-            let syncs = self.syncing.contains(&connection);
+            let syncs = wire == Wire::Native && self.syncing.contains(&connection);
             let link = Link {
                 id,
                 run_id,
@@ -249,7 +247,6 @@ impl Overlay {
                 number,
                 connection,
                 older: Vec::new(),
-                up_at: cx.now,
                 silent_from: None,
                 direction,
             };
@@ -262,7 +259,6 @@ impl Overlay {
         // A JSON member would not know which connection to close, so keep all of them.
         if wire == Wire::Json {
             old.add(connection);
-            old.syncs |= self.syncing.contains(&connection);
             // The member may regard this as a new link.
             self.links_made += 1;
             old.number = LinkNumber(self.links_made);
@@ -308,11 +304,6 @@ impl Overlay {
         }
     }
 
-    /// Remembers that the sender of a held `HELLO` announced the JSON extension. Does nothing on other connections.
-    pub(crate) fn hold_json_extension(&mut self, connection: ConnectionId) {
-        self.pending_hellos.mark_extended(connection);
-    }
-
     /// Returns the connections whose `HELLO` came from a peer not yet in the view and is due to be checked again.
     pub(crate) fn poll_hello_rechecks(&mut self, now: Instant, members: &Membership) -> Vec<ConnectionId> {
         self.pending_hellos.poll_rechecks(now, (members.cluster(), members.view().epoch, members.id()))
@@ -332,9 +323,9 @@ impl Overlay {
         let until = held.until();
         match check_hello(members, hello, cx.me) {
             HelloVerdict::Accept(hello) if members.id().is_some() => {
-                let HeldHello { rumors, is_extended, .. } = self.pending_hellos.remove(connection)?;
+                let HeldHello { rumors, .. } = self.pending_hellos.remove(connection)?;
                 let linked = self.accept(cx, members, connection, hello);
-                Some(ReleasedHello { linked, rumors, is_extended })
+                Some(ReleasedHello { linked, rumors })
             }
             // Keep waiting for the view, or for this peer's own admission.
             HelloVerdict::Accept(_) | HelloVerdict::Hold if cx.now < until => None,

@@ -25,7 +25,7 @@ pub(crate) struct Link {
     pub(crate) run_id: RunId,
     /// The neighbour's encoding.
     pub(crate) wire: Wire,
-    /// Whether both ends compare and repair broadcasts as in version 6. A JSON member states that after its `HELLO`.
+    /// Whether both ends compare and repair broadcasts as in version 6. A JSON member does not.
     pub(crate) syncs: bool,
     /// The link's number.
     pub(crate) number: LinkNumber,
@@ -35,8 +35,6 @@ pub(crate) struct Link {
     pub(super) older: Vec<ConnectionId>,
     /// The end that dialled the connection. With the addresses, this decides which of two duplicates both ends keep.
     pub(super) direction: Direction,
-    /// When the link came up.
-    pub(super) up_at: Instant,
     /// When the link stops counting towards the target. Unanswered pings set it, and any frame clears it.
     pub(super) silent_from: Option<Instant>,
 }

@@ -225,7 +225,7 @@ impl Overlay {
         if let Some(Purpose::Link(address)) = self.connections.get(&connection)
             && let Some(link) = self.links.get_mut(address)
         {
-            link.syncs = true;
+            link.syncs = link.wire == Wire::Native;
         }
     }
 

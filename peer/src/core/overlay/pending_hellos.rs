@@ -30,8 +30,6 @@ pub(super) struct HeldHello {
     since: Instant,
     /// The rumors received on this connection since the `HELLO`, in order.
     pub(super) rumors: Vec<Rumor>,
-    /// Whether the sender has announced the JSON extension since the `HELLO`.
-    pub(super) is_extended: bool,
 }
 
 impl HeldHello {
@@ -63,9 +61,7 @@ pub(super) struct PendingHellos {
 impl PendingHellos {
     /// Holds a `HELLO`.
     pub(super) fn add(&mut self, now: Instant, connection: ConnectionId, hello: Hello) {
-        let before = self
-            .waiting
-            .insert(connection, HeldHello { hello, since: now, rumors: Vec::new(), is_extended: false });
+        let before = self.waiting.insert(connection, HeldHello { hello, since: now, rumors: Vec::new() });
         assert!(before.is_none(), "{connection:?} already has a held HELLO: {before:?}");
         self.by_age.insert((now, connection));
     }
@@ -73,13 +69,6 @@ impl PendingHellos {
     /// Returns the `HELLO` held for a connection.
     pub(super) fn get(&self, connection: ConnectionId) -> Option<&HeldHello> {
         self.waiting.get(&connection)
-    }
-
-    /// Records that the sender of a held `HELLO` announced the JSON extension.
-    pub(super) fn mark_extended(&mut self, connection: ConnectionId) {
-        if let Some(held) = self.waiting.get_mut(&connection) {
-            held.is_extended = true;
-        }
     }
 
     /// Removes and returns the `HELLO` held for a connection.

@@ -9,12 +9,12 @@
 //! Two kinds of link count neither towards the target nor towards `max_neighbours`, because gossip cannot rely on them:
 //!
 //! - A *silent* link has carried nothing since its pings went unanswered. Without seeds, nothing removes that neighbour.
-//! - A *basic* link leads to a JSON member that does not repair gossip.
+//! - A link to a JSON member does not repair gossip.
 
 use std::time::Duration;
 
 use coterie_common::wire::message::CloseReason;
-use coterie_common::{Address, Feature, Instant, MemberId, Wire};
+use coterie_common::{Address, Instant, MemberId, Wire};
 
 use super::link::{Direction, Link};
 use super::{Overlay, topology};
@@ -23,9 +23,6 @@ use crate::core::membership::Membership;
 
 /// How long a link still counts after its pings went unanswered. Most suspicions end sooner, so they cause no dial.
 const SILENT_AFTER: Duration = Duration::from_secs(2);
-
-/// How long a new JSON link counts before the neighbour has announced gossip repair. That takes one round trip.
-const BASIC_AFTER: Duration = Duration::from_secs(2);
 
 /// The pause after a search found no native member to dial. The view may consist of thousands of JSON members.
 const NATIVE_SEARCH_PAUSE: Duration = Duration::from_secs(1);
@@ -60,20 +57,8 @@ impl Link {
         self.silent_from.is_some_and(|from| cx.now >= from)
     }
 
-    fn is_basic(&self, cx: &Context) -> bool {
-        // A peer below version 6 cannot distinguish the two kinds of JSON member.
-        let is_known =
-            || cx.config.max_version.supports(Feature::BroadcastRepair) && cx.now >= self.up_at + BASIC_AFTER;
-        self.wire == Wire::Json && !self.syncs && is_known()
-    }
-
-    /// Returns whether this is a JSON link that is too new to be known as basic.
-    pub(crate) fn may_begin_sync(&self, cx: &Context) -> bool {
-        self.wire == Wire::Json && !self.is_basic(cx)
-    }
-
     fn is_counted(&self, cx: &Context) -> bool {
-        !self.is_silent(cx) && !self.is_basic(cx)
+        !self.is_silent(cx) && self.wire == Wire::Native
     }
 }
 
@@ -117,7 +102,7 @@ impl Overlay {
         }
         let of_any_wire = self.missing(cx, self.count_links(|link| !link.is_silent(cx))).min(missing);
         let mut chosen = self.dial_some(cx, members, of_any_wire, |id, _| !is_excluded(id));
-        // Only a native member makes up for a basic link, because another JSON member may be basic too.
+        // Only a native member makes up for a JSON link.
         if missing > of_any_wire && cx.now >= self.target.next_native_search {
             let is_eligible = |id, wire| wire == Wire::Native && !is_excluded(id);
             chosen.extend(self.dial_some(cx, members, missing - of_any_wire, is_eligible));
@@ -187,7 +172,7 @@ impl Overlay {
         if self.links.len() <= cx.config.max_neighbours {
             return None;
         }
-        let limited = || self.links().filter(|link| !link.is_basic(cx));
+        let limited = || self.links().filter(|link| link.wire == Wire::Native);
         let id = limited().find(|link| link.is_silent(cx))?.id;
         if limited().count() <= cx.config.max_neighbours {
             return None;

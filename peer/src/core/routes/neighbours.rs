@@ -2,7 +2,7 @@
 //!
 //! A connection joins a link only after a `HELLO` that matches the view. A vote counts only if this peer requested it.
 
-use coterie_common::wire::message::{Cause, CloseReason, LinkMessage, Rumor, SessionMessage, SyncMessage};
+use coterie_common::wire::message::{Cause, CloseReason, LinkMessage, Rumor, SessionMessage};
 use coterie_common::wire::transfer::{PROGRESS_NONCE, Progress};
 use coterie_common::{Address, Epoch, Feature, MemberId, Message, VersionRange, Wire};
 use rand::seq::IndexedRandom;
@@ -53,11 +53,6 @@ impl Peer {
                 let linked = self.overlay.handle_hello(&mut self.cx, &self.membership, connection, hello);
                 self.handle_linked(linked);
             }
-            Message::Link(LinkMessage::Sync(SyncMessage::Begin)) => {
-                if self.cx.config.max_version.supports(Feature::BroadcastRepair) {
-                    self.overlay.mark_syncing(connection);
-                }
-            }
             Message::Link(message) => self.handle_link_message(Channel::Connection(connection), message),
             Message::ConfirmedRequest(dead) => {
                 self.overlay.mark_request_connection(connection);
@@ -73,7 +68,8 @@ impl Peer {
                     &CloseReason::Protocol("this is a peer, not a seed".to_owned()),
                 );
             }
-            Message::Versions(_) if wire == Wire::Json => self.handle_json_extension(connection),
+            // The JSON protocol has no versions.
+            Message::Versions(_) if wire == Wire::Json => {}
             Message::Versions(build) => {
                 match VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions) {
                     Ok(version) if version.supports(Feature::BroadcastRepair) => {
@@ -96,14 +92,6 @@ impl Peer {
             if wire == Wire::Native {
                 self.cx.send(connection, self.membership.pong(PROGRESS_NONCE, self.is_ready()));
             }
-        }
-    }
-
-    /// Handles a JSON member's announcement of the extension. On a link, it asks for the timeouts of a native member.
-    fn handle_json_extension(&mut self, connection: ConnectionId) {
-        match self.overlay.link_on(connection) {
-            Some(link) => self.failure.shorten_timeouts(&mut self.cx, link),
-            None => self.overlay.hold_json_extension(connection),
         }
     }
 
@@ -256,9 +244,6 @@ impl Peer {
         for connection in self.overlay.poll_hello_rechecks(self.cx.now, &self.membership) {
             if let Some(released) = self.overlay.recheck_hello(&mut self.cx, &self.membership, connection) {
                 self.handle_linked(released.linked);
-                if released.is_extended {
-                    self.handle_json_extension(connection);
-                }
                 // If the handshake was rejected, these rumors have no link and count as out of place.
                 for rumor in released.rumors {
                     self.handle_link_message(Channel::Connection(connection), LinkMessage::Gossip(rumor));

@@ -32,22 +32,23 @@ struct Joiner {
 pub(crate) struct FailingJoins(BTreeMap<Address, Joiner>);
 
 impl FailingJoins {
-    /// Records a rejection of a joiner that has presented `token`.
+    /// Records a rejection of a joiner that has presented `token`. Returns whether it has added the address.
     pub(crate) fn record(
         &mut self,
         now: Instant,
         address: Address,
         token: Option<TokenId>,
         rejection: &Rejection,
-    ) {
+    ) -> bool {
         use RejectReason::{Ended, LeaseGranted, PauseTolerance};
         // These are steps of an ordinary restart or rejoin.
         if matches!(rejection.reason, Ended | LeaseGranted | PauseTolerance) {
-            return;
+            return false;
         }
         let (first, rejections) =
             self.0.remove(&address).map_or((now, 1), |it| (it.first, it.rejections.saturating_add(1)));
-        if self.0.len() < ADDRESSES_MAX {
+        let has_room = self.0.len() < ADDRESSES_MAX;
+        if has_room {
             let mut text = short_line(rejection.message(), REPORTED_WARNING_BYTES_MAX);
             if let Some(token) = token.filter(|_| rejection.reason == RejectReason::NotAllowed) {
                 text += &format!("; {address} presents the token {token}");
@@ -55,6 +56,7 @@ impl FailingJoins {
             let rejection = Rejection::new(rejection.reason, text);
             self.0.insert(address, Joiner { first, last: now, rejections, rejection });
         }
+        has_room && rejections == 1
     }
 
     pub(crate) fn handle_joined(&mut self, address: Address) {
@@ -92,7 +94,7 @@ mod tests {
             (FailingJoins::default(), |seconds| Instant::START + Duration::from_secs(seconds));
         let (address, rejection) =
             (|port| Address::new([10, 0, 0, 1].into(), port), RejectReason::NotAllowed.into());
-        (1..=2_000).for_each(|port| joins.record(at(0), address(port), None, &rejection));
+        (1..=2_000).for_each(|port| _ = joins.record(at(0), address(port), None, &rejection));
         joins.record(at(5), address(1), None, &RejectReason::LeaseGranted.into());
         assert!(joins.poll(at(5)).is_empty());
         joins.record(at(5), address(1), None, &rejection);

@@ -18,9 +18,10 @@ mod stalls;
 
 use std::collections::BTreeMap;
 
+use coterie_common::health::problems::kinds;
 use coterie_common::health::warnings::{self, Received};
 use coterie_common::history::SeedOutage;
-use coterie_common::wire::message::{ProblemList, SeedId, SeedReport};
+use coterie_common::wire::message::{Affected, ProblemList, SeedId, SeedReport};
 use coterie_common::{Instant, Timestamp};
 
 pub(crate) use gaps::Gap;
@@ -39,6 +40,8 @@ const HOST_WARNINGS: [&warnings::Kind; 5] = [
 pub(crate) struct Monitor {
     pub(crate) gaps: gaps::Gaps,
     pub(crate) joins: joins::FailingJoins,
+    /// The processes that need the JSON extension.
+    pub(crate) old_packages: joins::FailingJoins,
     pub(crate) losses: losses::Losses,
     pub(crate) members: member_warnings::MemberWarnings,
     pub(crate) past: past::Past,
@@ -61,6 +64,14 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
+    /// Returns the joiners that this seed keeps rejecting, by reason. The old packages have the name of their problem as
+    /// the reason, so a seed of 0.5.0 lists them as failing joins.
+    pub(crate) fn poll_failing_joins(&mut self, now: Instant) -> BTreeMap<String, (String, Affected)> {
+        let old =
+            self.old_packages.poll(now).into_values().map(|it| (kinds::OLD_PACKAGE.name.to_owned(), it));
+        self.joins.poll(now).into_iter().chain(old).collect()
+    }
+
     /// Keeps the warning in `report` that shows a fault of the seed's host, and not of its links.
     pub(crate) fn note_host_warning(&mut self, seed: SeedId, report: &SeedReport) {
         let is_of_host =

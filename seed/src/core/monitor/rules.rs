@@ -137,6 +137,10 @@ pub(crate) fn of_reports(reports: &[&SeedReport]) -> Vec<Problem> {
         all.count = highest.max(all.first.len() as u64);
     }
     let joins = joins.iter().map(|(reason, (text, joiners))| {
+        if *reason == kinds::OLD_PACKAGE.name {
+            let text = " the Python package of 0.5.0 or older, which the seeds refuse";
+            return of_members(&kinds::OLD_PACKAGE, "", joiners, ["uses", "processes use"], text);
+        }
         let phrase = ["keeps failing to join: ", "processes keep failing to join: "];
         let mut problem = of_members(&kinds::JOINS_FAILING, reason, joiners, phrase, text);
         // A rejection's advice belongs to the detail.

@@ -4,9 +4,8 @@
 //! No peer can detect the split, and Plumtree's local repair cannot heal it. The leader knows all links, and orders
 //! members to dial across the split.
 //!
-//! A JSON member may speak only the basic protocol, which neither repairs gossip nor carries every payload. The leader
-//! does not know which JSON members do. It therefore connects the native members by native links, and gives each JSON
-//! member a native neighbour.
+//! The JSON protocol neither repairs gossip nor carries every payload. The leader therefore connects the native members by
+//! native links, and gives each JSON member a native neighbour.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Routes for enabling large views, and the warning about a cluster that is nearly full.
 //!
 //! A native client below version 5 cannot receive a large view. The seeds reject it from the decision on, even while the
-//! view is small, so that it fails when it is deployed and not when the cluster grows. JSON clients get views in parts.
+//! view is small, so that it fails when it is deployed and not when the cluster grows. JSON clients get a sample.
 
 use coterie_common::base::limits::CAPACITY_WARNING_PERCENT;
 use coterie_common::health::warnings::NEARLY_FULL;

@@ -43,9 +43,10 @@ impl Seed {
     /// Sends a lease message in response to a ping, if leases are enabled. It contains a grant if this seed may give
     /// one.
     pub(super) fn send_lease(&mut self, to: SessionId, nonce: u64) {
-        if !self.sessions.record_lease_request(to, nonce) {
+        if self.sessions.is_json(to) {
             return;
         }
+        self.sessions.set_ungranted_ping(to, Some(nonce));
         if !self.grant_for_last_ping(to) && !self.lease().is_zero() {
             self.emit_lease(to, nonce, None);
         }
@@ -61,7 +62,7 @@ impl Seed {
         };
         let may_grant = !time.is_zero() && self.registry.is_voter(self.leadership.me());
         let is_granted = may_grant
-            && self.registry.member(member).is_some_and(|member| self.can_grant_to(member))
+            && self.registry.member(member).is_some_and(|member| member.wire == Wire::Native)
             && self.try_grant(member, time);
         if is_granted {
             self.sessions.set_ungranted_ping(to, None);
@@ -101,13 +102,10 @@ impl Seed {
         self.cx.emit(Effect::Grant { to, lease });
     }
 
-    /// Returns whether this process has granted a lease to every member that may want one. True without leases.
+    /// Returns whether this process has granted a lease to every native member. True without leases.
     pub(super) fn has_granted_to_all(&self) -> bool {
-        let is_served = |member: &Member| {
-            !self.can_grant_to(member)
-                || self.voter.leases.has_ever_granted(member.id)
-                || self.sessions.declines_lease(member.id)
-        };
+        let is_served =
+            |member: &Member| member.wire == Wire::Json || self.voter.leases.has_ever_granted(member.id);
         self.lease().is_zero() || self.registry.members().all(|member| is_served(member))
     }
 
@@ -116,25 +114,12 @@ impl Seed {
         self.registry.longest_lease(self.cx.config.lease)
     }
 
-    /// Returns whether seeds can grant leases to `member`.
+    /// Returns whether `member` may have got a lease from any seed.
     ///
-    /// A JSON member needs a run ID, and a cluster version that excludes older seeds. After a restart or a change of
-    /// voters, such a seed would vote for its removal without waiting for earlier grants to end.
-    pub(super) fn can_grant_to(&self, member: &Member) -> bool {
-        match member.wire {
-            Wire::Native => true,
-            Wire::Json => {
-                member.life != RunId::NONE && self.registry.version().supports(Feature::JsonExtension)
-            }
-        }
-    }
-
-    /// Returns whether `member` may have got a lease from any seed. The log does not say which JSON members ask for one.
+    /// This release grants none to a JSON member. Release 0.5.0 grants one if the member has a run ID, and this seed or a
+    /// former voter may have run that release a moment ago. The log does not say which JSON members have asked.
     pub(super) fn can_hold_lease(&self, member: MemberId) -> bool {
-        // A restarted seed may have granted under an upgrade that it has not applied again yet. It can be ready by then.
-        let may_lack_upgrade = || !self.is_ready() || !self.has_caught_up();
-        let can_hold =
-            |member: &Member| self.can_grant_to(member) || (member.life != RunId::NONE && may_lack_upgrade());
+        let can_hold = |member: &Member| member.wire == Wire::Native || member.life != RunId::NONE;
         !self.longest_lease().is_zero() && self.registry.member(member).is_some_and(can_hold)
     }
 

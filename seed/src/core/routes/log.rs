@@ -217,6 +217,7 @@ impl Seed {
     fn handle_member_joined(&mut self, id: MemberId) {
         self.presence.admit(id);
         self.monitor.joins.handle_joined(id.address);
+        self.monitor.old_packages.handle_joined(id.address);
         if !self.cx.config.lease.is_zero() {
             self.voter.leases.record_join(self.cx.now, id);
         }

@@ -25,6 +25,7 @@ mod lease;
 mod lease_lapse;
 mod log;
 mod monitor;
+mod old_package;
 mod operators;
 mod problems;
 mod queries;

@@ -147,7 +147,7 @@ impl Seed {
                 .collect(),
             member_warnings,
             former_warnings,
-            failing_joins: self.monitor.joins.poll(now),
+            failing_joins: self.monitor.poll_failing_joins(now),
             losses: self.monitor.losses.listed(time),
             leaders_without_grant,
             lost_services,
@@ -187,8 +187,11 @@ impl Seed {
         let (now, lease) = (self.cx.now, self.lease());
         let stalls = &self.monitor.stalls;
         let is_late = |member| self.voter.leases.is_late(now, member, lease) || stalls.is_stalled(member);
-        let wanting =
-            self.registry.members().map(|it| &**it).filter(|it| !lease.is_zero() && self.can_grant_to(it));
+        let wanting = self
+            .registry
+            .members()
+            .map(|it| &**it)
+            .filter(|it| !lease.is_zero() && self.can_hold_lease(it.id));
         // Every seed knows the marked members, and a lost zone would fill the report.
         let marked: BTreeSet<MemberId> = self.registry.marks().unreachable().collect();
         let late: Vec<&Member> = wanting.filter(|it| is_late(it.id) && !marked.contains(&it.id)).collect();
@@ -202,8 +205,8 @@ impl Seed {
             let is_heard = self.sessions.last_frame_at(member.id).is_some_and(|at| now.since(at) < lease / 2);
             (member.id, LateGrant { has_ended, is_heard, is_stalled })
         };
-        // The log does not say which JSON members want a lease.
-        let wants_lease = |it: &&Member| it.wire == Wire::Native || self.voter.leases.has_ever_granted(it.id);
+        // A JSON member misses a lease only if it has work.
+        let wants_lease = |it: &&Member| it.wire == Wire::Native;
         let others = others.into_iter().filter(wants_lease).map(state).filter(|(_, grant)| grant.has_ended);
         let omits_holders = holders.len() > LATE_MAX;
         let late = holders.into_iter().map(state).chain(others).take(LATE_MAX).collect();

@@ -81,7 +81,7 @@ impl Seed {
 
     /// Notifies a joiner of the period, before its admission. The status is a message of every version.
     pub(super) fn announce_rejoin_period(&mut self, id: SessionId) {
-        if self.is_in_rejoin_period() && !self.sessions.is_basic(id) {
+        if self.is_in_rejoin_period() && !self.sessions.is_json(id) {
             let status = SessionMessage::Status(Box::new(self.status()));
             self.sessions.send(&mut self.cx, id, status);
         }

@@ -12,8 +12,7 @@ use coterie_common::wire::message::{
     SessionMessage, StateMessage, TokenRecordMessage, TransferMessage,
 };
 use coterie_common::{
-    Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Timestamp,
-    Wire,
+    Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Wire,
 };
 
 use crate::core::Counter;
@@ -31,17 +30,13 @@ impl Seed {
                 self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
                 let leads = self.leadership.leads();
                 self.sessions.handle_ping(&mut self.cx, id, leads);
-                // The JSON extension promises that the pending changes precede a pong.
-                if wire == Wire::Json {
-                    self.sessions.push_now(&mut self.cx, &self.registry, &self.presence, id);
-                }
                 let pong = self.pong(id, nonce);
                 self.cx.emit(Effect::Send { to: id, message: pong });
                 self.send_lease(id, nonce);
                 self.poll_round_trip(id);
             }
             Message::Pong { nonce, .. } => self.handle_pong(id, nonce),
-            Message::Versions(build) => self.handle_versions(id, wire, build),
+            Message::Versions(build) => self.handle_versions(id, build),
             Message::Close(_) => self.sessions.close(&mut self.cx, id, CloseReason::ShuttingDown),
             Message::Session(message) => self.handle_session_message(id, message),
             Message::ConfirmedRequest(dead) => {
@@ -69,13 +64,12 @@ impl Seed {
     }
 
     fn handle_session_message(&mut self, id: SessionId, message: SessionMessage) {
-        let has_basic_form = matches!(
+        let has_json_form = matches!(
             message,
             SessionMessage::Register(_) | SessionMessage::ListRequest { .. } | SessionMessage::Report(_)
         );
-        if self.sessions.is_basic(id) && !has_basic_form {
-            // A seed without the extension ignores these types, and so does one that has not accepted it.
-            return;
+        if self.sessions.is_json(id) && !has_json_form {
+            return self.cx.count(Counter::FramesOutOfPlace);
         }
         if message.version() > self.sessions.version(id) {
             let reason = format!("sent a message of version {}, which was not negotiated", message.version());
@@ -101,6 +95,9 @@ impl Seed {
                     self.forwarding.drop_requests_of(&[id].into());
                 }
             }
+            SessionMessage::Register(joiner) if self.sessions.needs_extension(id) => {
+                self.refuse_old_package(id, &joiner);
+            }
             SessionMessage::Register(joiner) => self.handle_register(id, joiner),
             SessionMessage::Open { member, run_id, epoch } => self.handle_open(id, member, run_id, epoch),
             SessionMessage::Observe { linearizable } => self.handle_observe(id, linearizable),
@@ -121,8 +118,6 @@ impl Seed {
             SessionMessage::OverlayRequest => self.handle_overlay_request(id),
             SessionMessage::ProgressRequest => self.handle_progress_request(id),
             SessionMessage::PastRequest => self.handle_past_request(id),
-            SessionMessage::SilenceMax(_) if self.sessions.shorten_timeouts(id) => {}
-            SessionMessage::SilenceMax(_) => self.cx.count(Counter::FramesOutOfPlace),
             SessionMessage::ReadsServices(reads) => {
                 self.sessions.set_reads_services(&mut self.cx, &self.registry, &self.presence, id, reads);
             }
@@ -249,13 +244,6 @@ impl Seed {
             let dead = report.dead;
             let rejection = too_many_votes(&report);
             return self.sessions.send(&mut self.cx, id, SessionMessage::Rejected { dead, rejection });
-        }
-        // A report in the JSON extension has no time.
-        if report.timestamp == Timestamp::default()
-            && report.suspected.is_none()
-            && !self.sessions.is_basic(id)
-        {
-            report.timestamp = self.cx.wall_time(self.cx.now);
         }
         // A JSON client knows only addresses, so it means the current member at this address.
         if report.dead.incarnation == Incarnation::NONE

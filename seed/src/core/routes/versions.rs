@@ -4,7 +4,7 @@
 //! decode the request. Members never block an upgrade, because each session negotiates its own version.
 
 use coterie_common::wire::message::{Answer, CloseReason, ForwardedRequest, Note, SessionMessage};
-use coterie_common::{Build, EventLine, Feature, RejectReason, Rejection, Version, VersionRange, Wire};
+use coterie_common::{Build, EventLine, Feature, RejectReason, Rejection, Version, VersionRange};
 
 use crate::core::Seed;
 use crate::core::effect::SessionId;
@@ -15,12 +15,10 @@ use crate::core::request::RequestId;
 impl Seed {
     /// Handles a client's statement of its versions. Closes the session if the two ends share no version.
     ///
-    /// A JSON client announces the extension this way. If either end lacks it, the session stays basic.
-    pub(super) fn handle_versions(&mut self, id: SessionId, wire: Wire, build: Build) {
-        if wire == Wire::Json
-            && !self.cx.config.max_version.min(build.versions.max).supports(Feature::JsonExtension)
-        {
-            return;
+    /// The JSON protocol has no versions. A JSON client that states some needs the extension (`old_package`).
+    pub(super) fn handle_versions(&mut self, id: SessionId, build: Build) {
+        if self.sessions.is_json(id) {
+            return self.sessions.record_extension(id);
         }
         match VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions) {
             Ok(version) => self.sessions.set_version(&mut self.cx, id, version, build),

@@ -134,12 +134,9 @@ impl Sessions {
                 session.sent_epoch.is_none_or(|sent| sent >= registry.epoch()),
                 "an admission must not overtake the removal of the previous member"
             );
-            let is_peer_list = session.is_basic();
+            let is_peer_list = session.is_json();
             let answer = if session.resumes_from.is_some() {
-                SessionMessage::Transfer(TransferMessage::Resumed(
-                    member.incarnation,
-                    self.digest_for(registry, id),
-                ))
+                SessionMessage::Transfer(TransferMessage::Resumed(member.incarnation, self.digest(registry)))
             } else {
                 let roster = self.rosters.get(cx, registry, presence, is_peer_list);
                 SessionMessage::Registered(Registration::Admitted { incarnation: member.incarnation, roster })

@@ -1,9 +1,9 @@
 //! The work that only the sessions of JSON clients need.
 //!
-//! A *basic* session uses the JSON protocol without its extension. Its client understands only member lists and deaths.
+//! Such a client understands only member lists and deaths.
 
 use coterie_common::wire::message::{CloseReason, SessionMessage};
-use coterie_common::{Change, Epoch, Event, MemberId, Wire};
+use coterie_common::{Change, Epoch, Event, MemberId};
 
 use super::{Session, Sessions};
 use crate::core::context::Context;
@@ -12,31 +12,34 @@ use crate::core::presence::Presence;
 use crate::core::registry::Registry;
 
 impl Sessions {
-    /// Returns whether session `id` uses the JSON protocol without its extension.
-    pub(crate) fn is_basic(&self, id: SessionId) -> bool {
-        self.all.get(&id).is_some_and(Session::is_basic)
+    /// Returns whether session `id` uses the JSON protocol.
+    pub(crate) fn is_json(&self, id: SessionId) -> bool {
+        self.all.get(&id).is_some_and(Session::is_json)
     }
 
-    /// Applies the silence timeout to a JSON session, at its request. Returns false for a native one.
-    pub(crate) fn shorten_timeouts(&mut self, id: SessionId) -> bool {
-        let session = self.session(id);
-        session.has_short_timeouts = session.wire == Wire::Json;
-        session.has_short_timeouts
+    /// Records that the client has announced the extension of release 0.5.0.
+    pub(crate) fn record_extension(&mut self, id: SessionId) {
+        self.session(id).needs_extension = true;
     }
 
-    /// Records the result of probing a quiet JSON member. A session with short timeouts ends by silence instead.
+    /// Returns whether the client has announced that extension.
+    pub(crate) fn needs_extension(&self, id: SessionId) -> bool {
+        self.all.get(&id).is_some_and(|session| session.needs_extension)
+    }
+
+    /// Records the result of probing a quiet JSON member.
     pub(crate) fn record_json_probe(&mut self, member: MemberId, is_gone: bool) {
         for id in self.of(member) {
             let session = self.session(id);
-            session.seems_gone = is_gone && !session.pings();
+            session.seems_gone = is_gone && session.is_json();
         }
     }
 
-    /// Sends basic JSON sessions the difference after a snapshot, because they have no message for a whole view.
+    /// Sends JSON sessions the difference after a snapshot, because they have no message for a whole view.
     pub(crate) fn send_json_difference(&mut self, cx: &mut Context, registry: &Registry, changes: &[Change]) {
         let epoch = registry.epoch();
         let mut sent: Vec<(SessionId, Epoch)> = Vec::new();
-        for (id, session) in self.all.iter_mut().filter(|(_, session)| session.is_basic()) {
+        for (id, session) in self.all.iter_mut().filter(|(_, session)| session.is_json()) {
             if let Some(previous) = session.sent_epoch {
                 session.sent_epoch = Some(epoch);
                 sent.push((*id, previous));
@@ -63,7 +66,7 @@ impl Sessions {
                 continue;
             };
             for id in self.of(*member) {
-                if self.session(id).wire == Wire::Json {
+                if self.is_json(id) {
                     self.push_to(cx, registry, presence, &[id]);
                     self.close(cx, id, CloseReason::Ended(change.epoch));
                 }

@@ -88,7 +88,8 @@ pub(crate) struct Sessions {
     admissions: admissions::Admissions,
     reads: Reads,
     rosters: RosterCache,
-    digests: BTreeMap<Wire, ContentDigest>,
+    /// The last digest that was computed.
+    digest: Option<ContentDigest>,
     /// When a transfer with each of these members was last too slow.
     slow_links: BTreeMap<Address, Instant>,
     /// The shared rate limit for views sent to non-members.
@@ -114,7 +115,7 @@ impl Sessions {
             admissions: admissions::Admissions::default(),
             reads: Reads::default(),
             rosters: RosterCache::default(),
-            digests: BTreeMap::new(),
+            digest: None,
             slow_links: BTreeMap::new(),
             non_member_views: RateLimiter::default(),
             voters_sent_at: 0,
@@ -277,20 +278,6 @@ impl Sessions {
 
     // ---- pings that wait for a lease ----
 
-    /// Records a ping and returns whether it asks for a lease. A JSON client asks by a nonce on an extended session.
-    pub(crate) fn record_lease_request(&mut self, id: SessionId, nonce: u64) -> bool {
-        let session = self.session(id);
-        session.declines_lease = session.is_basic() || (session.wire == Wire::Json && nonce == 0);
-        session.ungranted_ping = (!session.declines_lease).then_some(nonce);
-        !session.declines_lease
-    }
-
-    /// Returns whether a session of `member` shows that it wants no lease.
-    pub(crate) fn declines_lease(&self, member: MemberId) -> bool {
-        let mut sessions = self.by_member.of(member).filter_map(|id| self.all.get(&id));
-        sessions.any(|session| session.is_basic() || session.declines_lease)
-    }
-
     /// Records the nonce of a ping that has no grant yet, or `None` once it has one.
     pub(crate) fn set_ungranted_ping(&mut self, id: SessionId, nonce: Option<u64>) {
         self.session(id).ungranted_ping = nonce;
@@ -444,7 +431,7 @@ impl Sessions {
         self.relays.verify();
         let mut expected = MemberIndex::default();
         for (id, session) in &self.all {
-            let is_pinged = !session.is_basic() || session.ping_every.is_zero();
+            let is_pinged = !session.is_json() || session.ping_every.is_zero();
             assert!(is_pinged, "JSON session {id:?} has a ping interval of {:?}", session.ping_every);
             assert!(
                 !session.in_flight || session.sent_epoch.is_some(),

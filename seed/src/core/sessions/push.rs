@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::wire::message::{CloseReason, MemberProgress, SessionMessage};
-use coterie_common::{Address, Change, Epoch, Feature, Instant, MemberId, Message, RunId, Wire};
+use coterie_common::{Address, Change, Epoch, Feature, Instant, MemberId, Message, RunId};
 
 use super::recent_changes::{RecentChanges, unshare_member};
 use super::recent_instances::RecentInstances;
@@ -31,7 +31,7 @@ impl Sessions {
     }
 
     /// Rebuilds the recent changes after a snapshot has replaced the view. A session that missed more changes than the
-    /// registry retains gets the whole view, except a basic JSON session (see `send_json_difference`).
+    /// registry retains gets the whole view, except a JSON session (see `send_json_difference`).
     pub(crate) fn reset_changes(&mut self, registry: &Registry) {
         self.recent = RecentChanges::from_registry(registry);
         self.recent_instances = RecentInstances::new(registry.epoch());
@@ -204,7 +204,7 @@ impl Sessions {
         // Count only members. Otherwise non-members could lengthen every member's ping interval.
         let every = pings::interval(self.by_member.len());
         let session = self.session(id);
-        if session.is_basic() {
+        if session.is_json() {
             return;
         }
         if std::mem::replace(&mut session.leads, leads) != leads {
@@ -253,7 +253,7 @@ impl Sessions {
     ) {
         let session = self.session(id);
         // A JSON client names itself in its request. A native peer is identified by its session.
-        let is_peer_list = session.wire == Wire::Json;
+        let is_peer_list = session.is_json();
         let requester = requester.or(session.member.map(|member| member.address));
         let compares_catalog =
             !is_peer_list && session.member.is_some() && session.version.supports(Feature::Instances);
@@ -295,7 +295,7 @@ impl Sessions {
         self.send_whole_catalog(cx, registry, sessions);
         for is_peer_list in [false, true] {
             let to: Vec<SessionId> =
-                sessions.iter().copied().filter(|id| self.is_basic(*id) == is_peer_list).collect();
+                sessions.iter().copied().filter(|id| self.is_json(*id) == is_peer_list).collect();
             if !to.is_empty() {
                 let roster = self.rosters.get(cx, registry, presence, is_peer_list);
                 let ended = registry.ended().copied().collect();
@@ -391,7 +391,7 @@ impl Sessions {
     pub(super) fn send_voters(&mut self, cx: &mut Context, registry: &Registry, id: SessionId) {
         let since = registry.voters_changed_at();
         let session = self.session(id);
-        if session.is_basic() || session.voters_sent_at >= since {
+        if session.is_json() || session.voters_sent_at >= since {
             return;
         }
         session.voters_sent_at = since;

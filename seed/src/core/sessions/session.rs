@@ -57,10 +57,8 @@ pub(super) struct Session {
     pub(super) ping_every: Duration,
     /// The nonce of the last ping, if no lease has been granted for it yet.
     pub(super) ungranted_ping: Option<u64>,
-    /// Whether the other end is a JSON client whose last ping asked for no lease.
-    pub(super) declines_lease: bool,
-    /// Whether the other end is a JSON client that has asked for the silence timeout of a native one.
-    pub(super) has_short_timeouts: bool,
+    /// Whether the other end is a JSON client that has announced the extension of release 0.5.0.
+    pub(super) needs_extension: bool,
     /// The last value of `SessionMessage::Leads` that was sent.
     pub(super) leads: bool,
     /// The time at which a quiet JSON member was last probed.
@@ -120,8 +118,7 @@ impl Session {
             relayed_at: None,
             ping_every: Duration::ZERO,
             ungranted_ping: None,
-            declines_lease: false,
-            has_short_timeouts: false,
+            needs_extension: false,
             leads: false,
             probed_at: now,
             seems_gone: false,
@@ -131,20 +128,14 @@ impl Session {
         }
     }
 
-    /// Returns whether the other end uses the JSON protocol without its extension. Such a client understands only
-    /// member lists and deaths.
-    pub(super) fn is_basic(&self) -> bool {
-        self.wire == Wire::Json && !self.version.supports(Feature::JsonExtension)
+    /// Returns whether the other end uses the JSON protocol. Such a client need not ping, so silence does not end its session.
+    pub(super) fn is_json(&self) -> bool {
+        self.wire == Wire::Json
     }
 
     /// Returns whether the other end is a member that accepts `CompactChanges`.
     pub(super) fn accepts_compact_changes(&self) -> bool {
-        self.wire == Wire::Native && self.member.is_some() && self.version.supports(Feature::CompactPushes)
-    }
-
-    /// Returns whether a member at the other end pings when it is idle, so that silence ends the session.
-    pub(super) fn pings(&self) -> bool {
-        self.wire == Wire::Native || self.has_short_timeouts
+        self.member.is_some() && self.version.supports(Feature::CompactPushes)
     }
 
     /// Returns whether half of the silence timeout has passed, so that a ping is overdue.

@@ -36,16 +36,15 @@ impl Silence<'_> {
     /// quiet after half its timeout, when a ping is overdue.
     pub(crate) fn quiet(&self, cx: &Context) -> (usize, usize) {
         let silence = silence_max(cx);
-        let peers = || self.0.values().filter(|s| s.pings() && s.member.is_some());
+        let peers = || self.0.values().filter(|s| !s.is_json() && s.member.is_some());
         (peers().filter(|s| s.is_quiet(cx.now, silence)).count(), peers().count())
     }
 
-    /// Returns the members' sessions that have timed out. Observers just listen, and JSON members without short
-    /// timeouts are probed.
+    /// Returns the members' sessions that have timed out. Observers just listen, and JSON members are probed.
     pub(crate) fn timed_out(&self, cx: &Context) -> Vec<SessionId> {
         let silence = silence_max(cx);
         let is_silent = |s: &Session| {
-            s.pings()
+            !s.is_json()
                 && s.member.is_some()
                 && cx.now >= s.transfer_until.max(s.last_frame_at + s.silence_timeout(silence))
         };
@@ -56,7 +55,7 @@ impl Silence<'_> {
     /// so the seed probes their listening port.
     pub(crate) fn poll_quiet_json_members(&mut self, now: Instant) -> Vec<MemberId> {
         let is_quiet = |s: &Session| {
-            !s.pings()
+            s.is_json()
                 && now.since(s.last_frame_at) >= JSON_PROBE_EVERY.get()
                 && now.since(s.probed_at) >= JSON_PROBE_EVERY.get()
         };

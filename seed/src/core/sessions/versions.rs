@@ -2,7 +2,7 @@
 
 use coterie_common::history::Actor;
 use coterie_common::wire::message::{MemberReport, SessionMessage, ViewDigest};
-use coterie_common::{Build, Feature, Message, Version, Wire};
+use coterie_common::{Build, Feature, Message, Version};
 
 use super::Sessions;
 use crate::core::context::Context;
@@ -20,11 +20,11 @@ impl Sessions {
         sessions.iter().copied().filter(|id| self.version(*id).supports(feature)).collect()
     }
 
-    /// Returns whether the client on a session can receive large views. A JSON client gets parts or a sample.
+    /// Returns whether the client on a session can receive large views. A JSON client gets a sample.
     pub(crate) fn supports_large_views(&self, id: SessionId) -> bool {
-        self.all.get(&id).is_some_and(|session| {
-            session.wire == Wire::Json || session.version.supports(Feature::LargeViews)
-        })
+        self.all
+            .get(&id)
+            .is_some_and(|session| session.is_json() || session.version.supports(Feature::LargeViews))
     }
 
     /// Returns the sessions whose clients cannot receive large views.
@@ -41,9 +41,7 @@ impl Sessions {
         }
         session.version = version;
         session.build = Some(build);
-        // The JSON extension has no range. Its answer names the one version that the session uses.
-        let stated = if session.wire == Wire::Json { version } else { cx.config.max_version };
-        if let Some(message) = Message::announcement(stated) {
+        if let Some(message) = Message::announcement(cx.config.max_version) {
             cx.emit(Effect::Send { to: id, message });
         }
     }

@@ -23,6 +23,7 @@ mod leases;
 mod probes;
 mod revocations;
 mod tolerance;
+mod unserved;
 mod vote;
 
 use std::cmp::Ordering;
@@ -50,6 +51,7 @@ use leases::Leases;
 use probes::{ProbePurpose, ProbeResult, SeedProbes};
 use revocations::Revocations;
 use tolerance::SilentMembers;
+use unserved::UnservedMembers;
 use vote::{vote, vote_on_death, vote_on_joiner};
 
 use crate::core::Counter;
@@ -93,6 +95,7 @@ pub(crate) struct Voter {
     pub(crate) leases: Leases,
     pub(crate) revocations: Revocations,
     pub(crate) silent_members: SilentMembers,
+    pub(crate) unserved: UnservedMembers,
 }
 
 /// The state outside the voter on which a vote depends.
@@ -251,11 +254,17 @@ impl Voter {
         {
             self.silent_members.record_alive(at, proposal.dead);
         }
+        let is_json = inputs.registry.member(proposal.dead).is_some_and(|it| it.wire == Wire::Json);
+        match answered {
+            Some(at) if is_json && proposal.cause == Cause::Absent => self.unserved.record(at, proposal.dead),
+            Some(_) => {}
+            None => self.unserved.forget(proposal.dead),
+        }
         let reply = vote_on_death(cx.now, inputs.me, proposal, found);
         DraftVote { reply, silent_for: self.silent_members.silent_for(proposal, found) }
     }
 
-    /// Returns the pause tolerance of `member`, unless it takes leases. A JSON member need not ask for them.
+    /// Returns the pause tolerance of `member`, unless it takes leases. A JSON member gets none.
     pub(crate) fn pause_tolerance(
         &self,
         cx: &Context,
@@ -263,8 +272,7 @@ impl Voter {
         member: MemberId,
     ) -> Option<Duration> {
         let tolerance = *registry.records().tolerances().current().get(&member)?;
-        let takes_leases = !cx.config.lease.is_zero()
-            && (registry.member(member)?.wire == Wire::Native || self.leases.has_ever_granted(member));
+        let takes_leases = !cx.config.lease.is_zero() && registry.member(member)?.wire == Wire::Native;
         (!takes_leases).then_some(tolerance)
     }
 
@@ -534,8 +542,9 @@ impl Voter {
 
     // ---- members ----
 
-    /// Drops the grant and the revocation of a removed member.
+    /// Drops the state of a removed member.
     pub(crate) fn handle_member_removed(&mut self, member: MemberId) {
+        self.unserved.forget(member);
         self.leases.forget(member);
         self.revocations.forget(member);
     }

@@ -245,7 +245,6 @@ impl Access<'_> {
             | SessionMessage::Exit(ExitMessage::Report(_))
             // These affect only the sender's session.
             | SessionMessage::Cluster(_)
-            | SessionMessage::SilenceMax(_)
             | SessionMessage::HealthScore(_)
             | SessionMessage::ViewDigest(_)
             | SessionMessage::Unsubscribe(_)

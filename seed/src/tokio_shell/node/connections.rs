@@ -73,8 +73,6 @@ pub(super) struct OpenConnection {
     pub(super) build: Option<Build>,
     /// Whether the other end has sent its reason for closing the connection.
     pub(super) has_close_reason: bool,
-    /// Whether this is a JSON session that uses the extension.
-    pub(super) is_extended: bool,
     /// Whether this is a native session of version 7 or later.
     pub(super) accepts_compression: bool,
 }
@@ -161,7 +159,6 @@ impl Connections {
                 reader_token: None,
                 build: None,
                 has_close_reason: false,
-                is_extended: false,
                 accepts_compression: false,
             },
         );

@@ -55,13 +55,9 @@ impl Node {
             ConnectionKind::Session(wire) => wire,
             ConnectionKind::New | ConnectionKind::MeshOut(_) | ConnectionKind::MeshIn(_) => Wire::Native,
         };
-        // The core states its versions on a JSON session only if it accepts the extension.
-        connection.is_extended |= wire == Wire::Json && matches!(message, Message::Versions(_));
         let me = self.options.address;
         let queued = connection.outbox.unwritten();
-        let sent = if connection.is_extended {
-            connection.outbox.send(codec::encode_extended(message, me), message.is_urgent())
-        } else if connection.accepts_compression && message.has_members() {
+        let sent = if connection.accepts_compression && message.has_members() {
             let frames = self.compressor.compress(codec::encode(message, wire, me));
             connection.outbox.send_encoded(message, wire, frames)
         } else {
@@ -79,24 +75,21 @@ impl Node {
     /// Sends a message to many sessions, encoding it once per wire format. If it `is_push`, each connection reports when it
     /// has written the message.
     fn send_shared(&mut self, to: Vec<SessionId>, message: &Message, is_push: bool) {
-        let mut encoded: BTreeMap<(Wire, bool, bool), bytes::Bytes> = BTreeMap::new();
+        let mut encoded: BTreeMap<(Wire, bool), bytes::Bytes> = BTreeMap::new();
         let mut bytes = 0;
         for SessionId(id) in to {
             let Some(connection) = self.connections.get(id) else { continue };
             let ConnectionKind::Session(wire) = connection.kind else { continue };
             let me = self.options.address;
-            let is_extended = connection.is_extended;
             let is_compressed = connection.accepts_compression && message.has_members();
             let encode = || {
-                if is_extended {
-                    codec::encode_extended(message, me)
-                } else if is_compressed {
+                if is_compressed {
                     self.compressor.compress(codec::encode(message, wire, me))
                 } else {
                     codec::encode(message, wire, me)
                 }
             };
-            let frames = encoded.entry((wire, is_extended, is_compressed)).or_insert_with(encode).clone();
+            let frames = encoded.entry((wire, is_compressed)).or_insert_with(encode).clone();
             bytes += frames.len();
             match connection.outbox.send(frames, message.is_urgent()) {
                 Ok(()) if is_push => connection.outbox.mark(),

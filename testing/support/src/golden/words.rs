@@ -430,7 +430,7 @@ pub fn report(words: Words<'_>) -> DeathReport {
     DeathReport {
         dead: id(words.at(0)),
         suspected: None,
-        timestamp: if words.has("untimed") { coterie_common::Timestamp::default() } else { STARTED },
+        timestamp: STARTED,
         cause: cause(words.at(1)),
         votes,
         undecided: words.has("undecided"),

@@ -256,13 +256,14 @@ impl<K: Copy> Reader<K> {
         let mut limit = self.is_new.then(|| Box::pin(sleep(FIRST_FRAME_TIME_MAX)));
         // A seed chooses the queue by the message that follows `Versions`, so that frame waits here.
         let mut versions = None;
+        let mut decoder = codec::Decoder::new(self.inbox.seed_queues.is_some());
         loop {
             // Decode buffered frames first, because a resumed connection may already have some.
             while let Some(payload) = self.frames.next_frame().map_err(|e| e.to_string())? {
                 let Some(payload) = reassembler.push(payload).map_err(|e| e.to_string())? else { continue };
                 let payload =
                     if self.is_to_seed { expand(payload).map_err(|e| e.to_string())? } else { payload };
-                let Decoded { wire, message } = codec::decode(&payload).map_err(|e| e.to_string())?;
+                let Decoded { wire, message } = decoder.decode(&payload).map_err(|e| e.to_string())?;
                 let message = message.map(|it| self.auth.verify_message(self.remote_key, it)).transpose()?;
                 if self.is_new
                     && versions.is_none()

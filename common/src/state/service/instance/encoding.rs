@@ -1,8 +1,8 @@
 //! The serialized forms of an instance.
 //!
 //! The binary form is positional and released. The fields of version 6 therefore travel in a fourth variant of the health,
-//! and an instance without them keeps its released bytes. JSON omits the fields of Consul's API, and only a seed
-//! writes the reason in it.
+//! and an instance without them keeps its released bytes. JSON omits the fields of Consul's API, and its
+//! reader ignores the reason.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

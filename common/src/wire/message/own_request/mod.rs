@@ -79,11 +79,6 @@ impl OwnRequest {
         OwnRequest { proof: Proof::new(key, &signed_bytes(&action, &claims)), action, claims }
     }
 
-    /// Creates a request that a JSON client has signed.
-    pub(crate) fn with_proof(action: OwnAction, claims: Claims, proof: Proof) -> Self {
-        OwnRequest { action, claims, proof }
-    }
-
     /// Returns the requesting member.
     pub fn member(&self) -> MemberId {
         match &self.action {

@@ -8,9 +8,7 @@ use coterie_common::base::limits::{
     OUTBOX_BYTES_MAX, SERVICE_NAME_BYTES_MAX, TAG_BYTES_MAX, TOMBSTONES_KEPT, VIEW_BYTES_MAX,
 };
 use coterie_common::state::record::{Record, RecordUpdate};
-use coterie_common::wire::codec::{
-    decode, encode, encode_extended, from_large_bytes, from_trusted_bytes, to_bytes,
-};
+use coterie_common::wire::codec::{decode, encode, from_large_bytes, from_trusted_bytes, to_bytes};
 use coterie_common::wire::message::{
     Joiner, OwnAction, OwnRequest, Roster, SeedId, SeedRecord, SessionMessage, Subject, TagUpdate, Vote,
 };
@@ -228,12 +226,13 @@ fn largest_cluster_fits_messages_outbox_and_backup() {
         Rejection::new(RejectReason::Limit, "the cluster would exceed the limit of 100000 service instances");
     assert_eq!(advertise(registry, &members[0], 5), Applied::Rejected(full));
 
-    let mut json_bytes = 0;
-    for message in [whole(registry), SessionMessage::Catalog(Arc::new(registry.whole_catalog().unwrap()))] {
-        json_bytes += encode_extended(&Message::Session(message.clone()), ipv4(0)).len();
-        assert!((MESSAGE_BYTES_MAX..LARGE_MESSAGE_BYTES_MAX).contains(&wire_bytes(message)));
-    }
-    assert!(json_bytes < OUTBOX_BYTES_MAX, "{json_bytes}");
+    let messages = [whole(registry), SessionMessage::Catalog(Arc::new(registry.whole_catalog().unwrap()))];
+    let sizes = messages.map(wire_bytes);
+    assert!(
+        sizes.iter().all(|size| (MESSAGE_BYTES_MAX..LARGE_MESSAGE_BYTES_MAX).contains(size)),
+        "{sizes:?}"
+    );
+    assert!(sizes.iter().sum::<usize>() < OUTBOX_BYTES_MAX, "{sizes:?}");
     let snapshot = to_bytes(registry);
     assert!(snapshot.len() + LARGE_MESSAGE_BYTES_MAX < BACKUP_BYTES_MAX / 2, "{}", snapshot.len());
     assert_eq!(from_large_bytes::<Registry>(&snapshot).unwrap().check(), Ok(()));
