@@ -14,6 +14,7 @@
 
 mod features;
 mod integrations;
+mod old_package;
 mod operators;
 mod python;
 mod raft;

@@ -9,7 +9,7 @@ use crate::Mixed;
 use crate::common::http::{get, http_address};
 use crate::common::wait_until;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+pub(crate) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// The directory of this commit's package.
 pub(crate) const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/python");
