@@ -27,7 +27,9 @@ pub use program::{
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub use transport::fuzz;
-pub use transport::{auth, connection, dial, icmp, limiter, listener, ports, probe, resolve, stream, tcp};
+pub use transport::{
+    auth, connection, dial, fork, icmp, limiter, listener, ports, probe, resolve, stream, tcp,
+};
 
 pub use auth::{Authenticator, Identity};
 pub use event_log::{EventLog, EventLogOptions};

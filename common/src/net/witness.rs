@@ -21,10 +21,11 @@ use rustix::net::{
     SendFlags, recv, recvmsg, sendmsg,
 };
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Interest};
-use tokio::net::UnixStream;
+use tokio::net::{UnixSocket, UnixStream};
 use tokio::time::timeout;
 
 use super::platform::Process;
+use super::transport::marks::Marking;
 use crate::wire::message::ExitStatement;
 
 /// The first bytes of a member's request. No route of the HTTP API has this method.
@@ -48,7 +49,13 @@ pub struct WitnessLink(UnixStream);
 impl WitnessLink {
     /// Gives `statement` to the peer at `socket`, which then watches `process`.
     pub async fn open(socket: &Path, statement: &ExitStatement, process: &Process) -> io::Result<Self> {
-        let mut stream = UnixStream::connect(socket).await?;
+        let own = {
+            let marking = Marking::begin();
+            let own = UnixSocket::new_stream()?;
+            marking.mark(&(&own).into());
+            own
+        };
+        let mut stream = own.connect(socket).await?;
         let line = format!("{PREFIX}{statement}\n");
         let send = || {
             let (pidfd, mut space) =

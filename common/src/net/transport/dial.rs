@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -24,6 +24,11 @@ pub fn route_seed(name: &str, local: Address) {
 /// Returns the address that [`route_seed`] has set for the seed `name`.
 pub(super) fn local_route(name: &str) -> Option<Address> {
     lock(&OWN_SEEDS).get(name).copied()
+}
+
+/// Locks the routes of [`route_seed`], for a fork.
+pub(super) fn lock_routes() -> MutexGuard<'static, BTreeMap<String, Address>> {
+    lock(&OWN_SEEDS)
 }
 
 /// Opens a connection to `address`, or fails after `time_limit`.

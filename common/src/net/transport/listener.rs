@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::IpAddr;
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::auth::Authenticator;
 use super::connection::ConnectionWarnings;
 use super::stream::Stream;
-use super::tcp::{ACK_TIMEOUT, TcpListener, TcpStream, notice_vanishing};
+use super::tcp::{ACK_TIMEOUT, TcpListener, TcpStream, accept_once, notice_vanishing};
 use crate::Address;
 use crate::access::denials::Denial;
 use crate::base::clock::Clock;
@@ -48,11 +48,16 @@ pub(in crate::net) fn shortage() -> Option<String> {
     lock(&SHORTAGE).clone()
 }
 
+/// Locks the record of that error, for a fork.
+pub(super) fn lock_shortage() -> MutexGuard<'static, Option<String>> {
+    lock(&SHORTAGE)
+}
+
 /// Accepts the next connection. Waits if no descriptor is available, and skips connections that have already ended.
 pub async fn accept(listener: &TcpListener) -> TcpStream {
     loop {
-        match listener.accept().await {
-            Ok((stream, _)) => {
+        match accept_once(listener).await {
+            Ok(stream) => {
                 if stream.set_nodelay(true).is_ok() {
                     notice_vanishing(&stream, ACK_TIMEOUT);
                     return stream;

@@ -5,11 +5,13 @@ pub mod auth;
 mod certificate;
 pub mod connection;
 pub mod dial;
+pub mod fork;
 #[cfg(feature = "tls")]
 pub mod fuzz;
 pub mod icmp;
 pub mod limiter;
 pub mod listener;
+pub(super) mod marks;
 mod meter;
 pub(super) mod outbox;
 #[cfg(feature = "tls")]

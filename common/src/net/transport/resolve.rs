@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::broadcast::{self, error::RecvError};
@@ -79,6 +79,23 @@ pub fn prefetch_seeds<'a>(seeds: impl IntoIterator<Item = &'a String>) {
 /// Records that the seed at `host` has accepted a connection at `ip`.
 pub(super) fn record_working(host: &str, ip: IpAddr) {
     RESOLVER.record_working(host, ip);
+}
+
+/// The locks of the process's resolver, for a fork.
+pub(super) struct Locked {
+    pending: MutexGuard<'static, BTreeMap<String, PendingName>>,
+    _seeds: MutexGuard<'static, BTreeMap<String, SeedName>>,
+}
+
+impl Locked {
+    pub(super) fn take() -> Self {
+        Locked { pending: lock(&RESOLVER.pending), _seeds: lock(&RESOLVER.seeds) }
+    }
+
+    /// Forgets the pending lookups, whose threads a forked child lacks. Dropping them would wake the parent's tasks.
+    pub(super) fn forget_lookups(&mut self) {
+        std::mem::forget(std::mem::take(&mut *self.pending));
+    }
 }
 
 fn with_port(ips: Vec<IpAddr>, port: u16) -> Vec<Address> {

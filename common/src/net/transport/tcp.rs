@@ -14,7 +14,11 @@ use crate::base::clock::Clock;
 use crate::net::platform::SendQueue;
 
 #[cfg(not(coterie_simulated))]
+pub(super) use real::accept_once;
+#[cfg(not(coterie_simulated))]
 pub use real::{Bound, Detached, adopt, attach, bind, connect, detach, is_local, notice_vanishing};
+#[cfg(coterie_simulated)]
+pub(super) use simulated::accept_once;
 #[cfg(coterie_simulated)]
 pub use simulated::{Bound, Detached, adopt, attach, bind, connect, detach, is_local, notice_vanishing};
 #[cfg(not(coterie_simulated))]
@@ -109,6 +113,7 @@ mod real {
     use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
     use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+    use super::super::marks::Marking;
     use super::SEGMENT_BYTES;
     use crate::net::platform::{is_own_shortage, limit_segments, prefer_stable_source, set_ack_timeout};
 
@@ -131,7 +136,9 @@ mod real {
     /// Listens at `address`. `SO_REUSEADDR` lets a restarted node bind its port while old connections linger.
     /// `[::]` accepts both address families, whatever the system's default is.
     pub fn bind(address: SocketAddr) -> io::Result<Bound> {
+        let marking = Marking::begin();
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+        marking.mark(&SockRef::from(&socket));
         // On Windows the option would let a second process bind a port that is in use.
         #[cfg(not(windows))]
         socket.set_reuse_address(true)?;
@@ -149,7 +156,12 @@ mod real {
 
     /// Opens a connection.
     pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        let socket = {
+            let marking = Marking::begin();
+            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            marking.mark(&SockRef::from(&socket));
+            socket
+        };
         limit_segments(&SockRef::from(&socket), SEGMENT_BYTES);
         if address.is_ipv6() {
             // `auto` advertises this source address, and a session must outlast a temporary one.
@@ -168,6 +180,18 @@ mod real {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         Ok(stream)
+    }
+
+    /// Waits for the next connection, or the next error.
+    pub(in crate::net) async fn accept_once(listener: &TcpListener) -> io::Result<TcpStream> {
+        std::future::poll_fn(|cx| {
+            let marking = Marking::begin();
+            listener.poll_accept(cx).map_ok(|(stream, _)| {
+                marking.mark(&SockRef::from(&stream));
+                stream
+            })
+        })
+        .await
     }
 
     /// Returns whether this host has the address `ip`. If a shortage prevents the check, it assumes so.
@@ -236,6 +260,11 @@ mod simulated {
     /// Opens a connection.
     pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
         TcpStream::connect(address).await
+    }
+
+    /// Waits for the next connection, or the next error.
+    pub(in crate::net) async fn accept_once(listener: &TcpListener) -> io::Result<TcpStream> {
+        listener.accept().await.map(|(stream, _)| stream)
     }
 
     /// Returns `true`, because a simulated host binds a port whatever the address is.
