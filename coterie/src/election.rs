@@ -3,7 +3,6 @@
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use coterie_common::history::Claims;
 use coterie_common::state::election::check_name;
@@ -15,9 +14,6 @@ use tokio::sync::watch;
 
 use crate::error::Error;
 use crate::member::LocalMember;
-
-/// How long [`Leadership::resign`] waits for the seeds. It matches their own limit for a request.
-const RESIGN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One member's handle to a named election, returned by [`LocalMember::election`].
 ///
@@ -213,22 +209,35 @@ impl Leadership {
     ///
     /// If the future is dropped, the resignation continues in the background.
     pub async fn resign(self) -> Result<(), Error> {
-        if !self.is_leader() {
+        self.resign_shared().await
+    }
+
+    /// Like [`resign`](Self::resign), for a handle that several tasks share. [`lost`](Self::lost) then completes.
+    ///
+    /// # Errors
+    ///
+    /// As [`resign`](Self::resign).
+    pub async fn resign_shared(&self) -> Result<(), Error> {
+        let was_leader = self.is_leader();
+        self.end(None);
+        if !was_leader {
             return Ok(());
         }
-        self.campaign.resign();
-        tokio::select! {
-            biased;
-            () = self.campaign.finished() => {
-                if self.campaign.is_ended_by_stop() { Err(Error::Ended) } else { Ok(()) }
-            }
-            slept = self.member.sleep(RESIGN_TIMEOUT) => {
-                slept?;
-                let reason =
-                    format!("the resignation was not committed within {RESIGN_TIMEOUT:?}; the member keeps retrying");
-                Err(Error::Unsure(reason))
-            }
-        }
+        let commit = async {
+            self.campaign.finished().await;
+            if self.campaign.is_ended_by_stop() { Err(Error::Ended) } else { Ok(()) }
+        };
+        self.member.limit_commit("the resignation was", commit).await
+    }
+
+    /// Ends the leadership without waiting for the seeds, and without consuming the handle. Only the first end counts.
+    ///
+    /// With a `failure`, it has the effect of [`fail`](Self::fail). The text says what has failed, and every member can
+    /// read it in the history.
+    pub fn end(&self, failure: Option<&str>) {
+        let Some(failure) = failure else { return self.campaign.resign() };
+        self.campaign.explain(failure.to_owned());
+        self.campaign.fail();
     }
 
     /// Ends the leadership without waiting for the seeds, and reports that its work has failed. Stop the work
@@ -238,8 +247,7 @@ impl Leadership {
     /// failures in a row, this member's new campaigns give way to other leaders for a growing pause. A panic
     /// that drops the leadership has the same effect.
     pub fn fail(self) {
-        self.campaign.explain(Claims::WORK_FAILED.to_owned());
-        self.campaign.fail();
+        self.end(Some(Claims::WORK_FAILED));
     }
 }
 

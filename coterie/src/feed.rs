@@ -66,7 +66,12 @@ impl<T: FeedItem> Feed<T> {
 
     /// Queues `item` for every reader.
     pub(crate) fn publish(&self, item: &T) {
-        self.update_backlogs(|queue| queue.push(item.clone()));
+        self.publish_all(std::slice::from_ref(item));
+    }
+
+    /// Queues `items` for every reader. A reader that finds the first also finds the others.
+    pub(crate) fn publish_all(&self, items: &[T]) {
+        self.update_backlogs(|queue| items.iter().for_each(|item| queue.push(item.clone())));
     }
 
     /// Closes the feed. Readers get their queued items and then `None`.

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use coterie_common::{Health, ServiceInstance};
+use coterie_common::base::limits::HEALTH_REASON_BYTES_MAX;
+use coterie_common::base::short_line::short_line;
+use coterie_common::{Health, ServiceInstance, check_instance_totals};
 
 use crate::error::Error;
 use crate::member::LocalMember;
@@ -63,6 +65,20 @@ impl LocalMember {
         result
     }
 
+    /// Checks the fields of `instance` and the limits of one member, as [`register`](Self::register) does before it asks
+    /// the seeds. The call changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Usage`] if a field is invalid.
+    /// - [`Error::Limit`] if the instance, or this member's instances with it, would exceed a limit.
+    pub fn check_registration(&self, instance: &ServiceInstance) -> Result<(), Error> {
+        instance.check().map_err(to_error)?;
+        let mut own = self.services().desired_instances();
+        own.insert(instance.id.clone(), Arc::new(instance.clone()));
+        check_instance_totals(own.values().map(Arc::as_ref)).map_err(to_error)
+    }
+
     /// Sets the health of this member's registered instance `id`. A call that changes nothing sends nothing.
     ///
     /// Health never affects membership. Each change is a Raft log entry, so damp a check that may flap.
@@ -74,6 +90,25 @@ impl LocalMember {
     /// [`Error::Usage`] if this member has no such instance, and otherwise as [`register`](Self::register).
     pub async fn set_instance_health(&self, id: &str, health: Health) -> Result<(), Error> {
         self.change_instance(id, |instance| *instance = instance.clone().with_health(health)).await
+    }
+
+    /// Like [`set_instance_health`](Self::set_instance_health), and says why the instance is not healthy.
+    ///
+    /// All members can read the first 64 bytes of `reason`. An empty one removes the earlier reason. A healthy instance
+    /// has none.
+    ///
+    /// # Errors
+    ///
+    /// As [`set_instance_health`](Self::set_instance_health).
+    pub async fn set_instance_health_with_reason(
+        &self,
+        id: &str,
+        health: Health,
+        reason: &str,
+    ) -> Result<(), Error> {
+        let has_reason = health != Health::Healthy && !reason.is_empty();
+        let reason = has_reason.then(|| short_line(reason, HEALTH_REASON_BYTES_MAX));
+        self.change_instance(id, |instance| (instance.health, instance.reason) = (health, reason)).await
     }
 
     /// Starts or ends maintenance mode for this member's registered instance `id` alone.

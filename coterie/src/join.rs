@@ -60,7 +60,7 @@ pub fn join(address: impl Into<String>) -> Join {
 ///
 /// # Cancellation
 ///
-/// Dropping the future stops the member. If the seeds had already admitted it, they record a death.
+/// Dropping the future stops the member. If it has learned of its admission, it leaves first.
 #[derive(Clone, Debug)]
 #[must_use = "a `Join` does nothing until it is awaited"]
 pub struct Join {
@@ -262,10 +262,11 @@ impl IntoFuture for Join {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(spawn(async |started| {
+        let admitted = spawn(async |started| {
             let startup = Startup::begin(self.core.join_timeout);
             run_member(&startup, self.changes_from, self.witness.clone(), self.prepare(&startup), started)
                 .await;
-        }))
+        });
+        Box::pin(async { admitted.await?.claim() })
     }
 }

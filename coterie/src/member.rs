@@ -15,7 +15,7 @@ use coterie_common::{Address, Epoch, MemberId, RejectReason, Tags, View, tag_byt
 use coterie_peer::tokio_shell::{Elections, Handle, Services};
 use tokio::runtime;
 use tokio::sync::{Mutex, oneshot, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 use crate::changes::{Changes, ViewChange};
 use crate::error::Error;
@@ -23,8 +23,8 @@ use crate::evidence::Evidence;
 use crate::feed::{Feed, FeedItem};
 use crate::messages::{Messages, Queued};
 
-/// How long [`LocalMember::set_tags`] waits for the seeds. It matches their own limit for a request.
-const SET_TAGS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a call waits by default for the commit of its change. It matches the seeds' own limit for a request.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A handle to a cluster member that runs in this process, returned by awaiting [`Join`](crate::Join).
 ///
@@ -42,6 +42,7 @@ pub struct LocalMember {
     runtime: runtime::Handle,
     view: watch::Receiver<Arc<View>>,
     feeds: Arc<Feeds>,
+    commit_timeout: Duration,
     /// Closes when the last clone is dropped, which stops the member's thread.
     _alive: Arc<oneshot::Sender<()>>,
 }
@@ -53,14 +54,15 @@ pub(crate) struct Feeds {
     pub(crate) messages: Feed<Queued>,
     /// Tag updates that the seeds rejected, each with the reason.
     pub(crate) rejections: Feed<(Tags, String)>,
-    /// Held while a view and its changes are published, so that no reader subscribes between the two.
-    pub(crate) publishing: std::sync::Mutex<()>,
+    /// Held while a view and its changes are published, so that no reader subscribes between the two. It holds
+    /// the number of epoch resets up to that view.
+    pub(crate) publishing: std::sync::Mutex<u64>,
     /// Serializes tag updates. A second request would replace the first, whose caller would never see its tags.
     pub(crate) set_tags_lock: Mutex<()>,
 }
 
 impl Feeds {
-    pub(crate) fn lock_publishing(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn lock_publishing(&self) -> MutexGuard<'_, u64> {
         self.publishing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -100,7 +102,46 @@ impl LocalMember {
         alive: oneshot::Sender<()>,
     ) -> Self {
         let runtime = runtime::Handle::current();
-        LocalMember { address, auth, handle, runtime, view, feeds, _alive: Arc::new(alive) }
+        let commit_timeout = COMMIT_TIMEOUT;
+        LocalMember { address, auth, handle, runtime, view, feeds, commit_timeout, _alive: Arc::new(alive) }
+    }
+
+    /// Returns a clone whose calls wait for a commit for at most `limit`, instead of 10 s.
+    ///
+    /// The limit applies to the changes of tags, services and instances, and to the resignation of a leadership that the
+    /// clone has won. [`Duration::MAX`] means no limit.
+    #[must_use]
+    pub fn with_commit_timeout(&self, limit: Duration) -> Self {
+        LocalMember { commit_timeout: limit, ..self.clone() }
+    }
+
+    /// Waits without a time limit until this member knows the leaders, and holds a lease if the seeds grant them.
+    ///
+    /// That takes a few round trips after a join. The call also completes if the member stops.
+    ///
+    /// # Cancellation
+    ///
+    /// Dropping the future is safe.
+    pub async fn settled(&self) {
+        self.handle.seed_contact().settled().await;
+    }
+
+    /// Returns the condition of this member that may keep a call waiting, or `None` if it knows of none.
+    ///
+    /// The text is for people, for example in the message of a timeout.
+    pub fn obstacle(&self) -> Option<String> {
+        let contact = self.handle.seed_contact();
+        if self.check_alive().is_err() {
+            Some("this member has stopped".to_owned())
+        } else if self.id().is_none() {
+            Some("this member was removed from the cluster and is rejoining".to_owned())
+        } else if !contact.has_quorum() {
+            Some(format!("no seed with a quorum has answered for {:.1} s", contact.age().as_secs_f64()))
+        } else if contact.lacks_lease() {
+            Some("this member has no lease; check that all seeds run with --lease".to_owned())
+        } else {
+            self.services().desired().is_draining.then(|| "this member is draining".to_owned())
+        }
     }
 
     /// Returns the address at which other nodes reach this member, with the actual port if port 0 was requested.
@@ -176,6 +217,21 @@ impl LocalMember {
     /// [`confirm`](Self::confirm) for a linearizable check.
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.borrow())
+    }
+
+    /// Returns the [`view`](Self::view), and how often [epochs were reset](crate::ViewEvent::EpochsReset) before it.
+    ///
+    /// Compare epochs, incarnations and fencing tokens only between views with the same count.
+    pub fn view_and_resets(&self) -> (Arc<View>, u64) {
+        let resets = self.feeds.lock_publishing();
+        (self.view(), *resets)
+    }
+
+    /// Returns the time since a seed with a quorum last answered this member, which shows how stale the view may be.
+    ///
+    /// It is normally about a second at most. It grows during an outage of the seeds, and after the member has stopped.
+    pub fn view_age(&self) -> Duration {
+        self.handle.seed_contact().age()
     }
 
     /// Returns this member's metrics, under the names that the `peer` program serves at `/metrics`.
@@ -379,15 +435,7 @@ impl LocalMember {
     ) -> Result<Epoch, Error> {
         let tags: Tags = tags.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
         check_tags(&tags)?;
-        tokio::select! {
-            biased;
-            result = self.commit_tags(tags) => result,
-            slept = self.sleep(SET_TAGS_TIMEOUT) => {
-                slept?;
-                let reason = format!("the tags were not committed within {SET_TAGS_TIMEOUT:?}; the member keeps retrying");
-                Err(Error::Unsure(reason))
-            }
-        }
+        self.limit_commit("the tags were", self.commit_tags(tags)).await
     }
 
     /// Requests `tags`, and waits without a time limit until the view has them or the seeds reject them.
@@ -440,22 +488,45 @@ impl LocalMember {
     ///
     /// After its first poll, the leave continues even if the future is dropped.
     pub async fn leave(self) {
+        // An error means that the member's runtime has shut down, so the member has ended.
+        let _ = self.start_leave().await;
+    }
+
+    /// Starts a leave, which continues if the result is dropped.
+    pub(crate) fn start_leave(self) -> JoinHandle<()> {
         let runtime = self.runtime.clone();
         // The task owns `self`. Dropping the last clone earlier would stop the member without a leave.
-        let left = runtime.spawn(async move {
+        runtime.spawn(async move {
             let member = self;
             member.handle.stop().await;
             let mut view = member.view.clone();
             // The channel closes when the member's thread ends.
             while view.changed().await.is_ok() {}
-        });
-        // An error means that the member's runtime has shut down, so the member has ended.
-        let _ = left.await;
+        })
     }
 
-    /// Sleeps on the member's runtime, because the caller may not run on Tokio.
+    /// Waits for `commit` until the commit timeout. `subject` begins the error, as in "the tags were".
+    pub(crate) async fn limit_commit<T>(
+        &self,
+        subject: &str,
+        commit: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let limit = self.commit_timeout;
+        tokio::select! {
+            biased;
+            result = commit => result,
+            slept = self.sleep(limit) => {
+                slept?;
+                Err(Error::Unsure(format!("{subject} not committed within {limit:?}; the member keeps retrying")))
+            }
+        }
+    }
+
+    /// Sleeps on the member's runtime, because the caller may not run on Tokio. Dropping the future cancels the timer.
     pub(crate) async fn sleep(&self, time: Duration) -> Result<(), Error> {
-        self.runtime.spawn(async move { tokio::time::sleep(time).await }).await.map_err(|_| Error::Ended)
+        let mut timer = JoinSet::new();
+        timer.spawn_on(async move { tokio::time::sleep(time).await }, &self.runtime);
+        timer.join_next().await.and_then(Result::ok).ok_or(Error::Ended)
     }
 
     fn check_alive(&self) -> Result<(), Error> {

@@ -4,7 +4,6 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use coterie_common::{Advertisement, Catalog, Service, ServiceError};
 use futures_core::Stream;
@@ -12,9 +11,6 @@ use tokio::sync::watch;
 
 use crate::error::Error;
 use crate::member::LocalMember;
-
-/// How long a change of services waits for the seeds. It matches their own limit for a request.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl LocalMember {
     /// Returns the services of all members, as this member last received them.
@@ -147,16 +143,7 @@ impl LocalMember {
         &self,
         committed: impl Future<Output = Result<(), ServiceError>>,
     ) -> Result<(), Error> {
-        tokio::select! {
-            biased;
-            result = committed => result.map_err(to_error),
-            slept = self.sleep(COMMIT_TIMEOUT) => {
-                slept?;
-                let reason =
-                    format!("the services were not committed within {COMMIT_TIMEOUT:?}; the member keeps retrying");
-                Err(Error::Unsure(reason))
-            }
-        }
+        self.limit_commit("the services were", async { committed.await.map_err(to_error) }).await
     }
 }
 

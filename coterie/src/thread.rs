@@ -26,6 +26,21 @@ use crate::messages::{Queued, overflow};
 /// The channel that sends the started node, or the start-up error, to the caller.
 pub(crate) type Started<T> = oneshot::Sender<Result<T, Error>>;
 
+/// A member on its way to the caller. It leaves if the caller has cancelled the join, because a stop would be a death.
+pub(crate) struct Admitted(Option<LocalMember>);
+
+impl Admitted {
+    pub(crate) fn claim(mut self) -> Result<LocalMember, Error> {
+        self.0.take().ok_or(Error::Ended)
+    }
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        drop(self.0.take().map(LocalMember::start_leave));
+    }
+}
+
 /// Runs `run` on a new thread with its own runtime, and returns the result that `run` sends.
 #[cfg(not(coterie_simulated))]
 pub(crate) async fn spawn<T: Send + 'static>(
@@ -65,7 +80,7 @@ pub(crate) async fn run_member(
     changes_from: Option<peer::ChangeSource>,
     witness: Option<std::path::PathBuf>,
     prepare: impl Future<Output = Result<(Bound, peer::Options), Error>>,
-    mut started: Started<LocalMember>,
+    mut started: Started<Admitted>,
 ) {
     let startup = async {
         let (listener, options) = prepare.await?;
@@ -98,13 +113,8 @@ pub(crate) async fn run_member(
         publishing: std::sync::Mutex::default(),
         set_tags_lock: Mutex::default(),
     });
-    let mut forwarder = EventForwarder {
-        view: watch::Sender::default(),
-        feeds,
-        handle: handle.clone(),
-        epoch_resets: 0,
-        has_skipped: false,
-    };
+    let mut forwarder =
+        EventForwarder { view: watch::Sender::default(), feeds, handle: handle.clone(), has_skipped: false };
     let not_admitted = tokio::select! {
         waited = forwarder.wait_for_first_view(&mut events, waits) => waited.err(),
         ended = &mut running => match ended {
@@ -112,11 +122,11 @@ pub(crate) async fn run_member(
             Ok(Ok(())) | Err(_) => Some(Error::Ended),
         },
         // The caller cancelled the join.
-        () = started.closed() => return,
+        () = started.closed() => Some(Error::Ended),
     };
     if let Some(error) = not_admitted {
         if !running.is_finished() {
-            // The member was admitted. Without a leave, the cluster would record a death.
+            // The member may have been admitted. Without a leave, the cluster would record a death.
             handle.stop().await;
             let _ = running.await;
         }
@@ -125,12 +135,12 @@ pub(crate) async fn run_member(
     let (alive, abandoned) = oneshot::channel();
     let feeds = Arc::clone(&forwarder.feeds);
     let member = LocalMember::new(address, auth, handle, forwarder.view.subscribe(), feeds, alive);
-    if started.send(Ok(member)).is_err() {
-        return;
-    }
+    drop(started.send(Ok(Admitted(Some(member)))));
     tokio::select! {
         () = forwarder.forward_events(&mut events) => {}
-        _ = &mut running => {}
+        ended = &mut running => if let Ok(Err(failure)) = ended {
+            tracing::error!("the member at {address} has stopped: {failure}");
+        },
         // The last handle was dropped. The connections close without a leave, so the cluster records a death.
         _ = abandoned => {}
     }
@@ -143,8 +153,6 @@ struct EventForwarder {
     view: watch::Sender<Arc<View>>,
     feeds: Arc<Feeds>,
     handle: peer::Handle,
-    /// The peer's count of epoch resets when readers last received a full view.
-    epoch_resets: u64,
     /// Whether the next batch of changes omits members that both joined and departed since the previous batch.
     has_skipped: bool,
 }
@@ -211,21 +219,18 @@ impl EventForwarder {
         // Publish the view first, so that a reader finds each change in the view.
         self.view.send_replace(Arc::clone(&view));
         let change = |epoch, event| ViewChange { epoch, event, view: Arc::clone(&view) };
-        if std::mem::take(&mut self.has_skipped) {
-            self.feeds.changes.publish(&change(view.epoch, ViewEvent::Missed));
-        }
-        for Change { epoch, event } in applied {
-            self.feeds.changes.publish(&change(epoch, event.into()));
-        }
+        let missed = std::mem::take(&mut self.has_skipped).then(|| change(view.epoch, ViewEvent::Missed));
+        let applied = applied.into_iter().map(|Change { epoch, event }| change(epoch, event.into()));
+        self.feeds.changes.publish_all(&missed.into_iter().chain(applied).collect::<Vec<_>>());
     }
 
     /// Replaces the view with the peer's current one, after events were skipped or epochs were reset.
     async fn catch_up(&mut self) {
         let Some(status) = self.handle.status().await else { return };
         let view = Arc::new(status.view);
-        let _publishing = self.feeds.lock_publishing();
+        let mut epoch_resets = self.feeds.lock_publishing();
         self.view.send_replace(Arc::clone(&view));
-        let is_reset = std::mem::replace(&mut self.epoch_resets, status.epoch_resets) != status.epoch_resets;
+        let is_reset = std::mem::replace(&mut *epoch_resets, status.epoch_resets) != status.epoch_resets;
         let event = if is_reset { ViewEvent::EpochsReset } else { ViewEvent::Missed };
         self.feeds.changes.publish(&ViewChange { epoch: view.epoch, event, view });
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coterie::testing::TestCluster;
-use coterie::{Candidacy, Leadership, LocalMember, Shard};
+use coterie::{Candidacy, Leadership, LocalMember, LossReason, Shard};
 use coterie_common::base::clock::time_including_suspend;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
@@ -65,6 +65,28 @@ async fn reported_failure_of_the_last_leader_is_an_outage() {
         if stopped == [JOBS] { Ok(()) } else { Err(stopped) }
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ends_through_shared_handles_wake_their_waiters() {
+    for failure in [None, Some("the program has raised KeyError")] {
+        let cluster = TestCluster::start(1).await.unwrap();
+        let member = member(&cluster).await;
+        let (leadership, mut candidacy) = work(&member).await;
+        let shard = with_deadline("the shard", candidacy.next()).await.unwrap();
+        let end = async {
+            leadership.end(failure);
+            candidacy.end(failure);
+            shard.release_requested().await;
+            shard.end(false);
+            assert!(!leadership.is_leader() && !shard.is_owner());
+        };
+        let waits = async { tokio::join!(biased; leadership.lost(), shard.lost(), candidacy.ended(), end) };
+        let ends = with_deadline("the ends", waits).await;
+        assert_eq!(ends, (LossReason::Resigned, LossReason::Resigned, Ok(()), ()));
+        assert_eq!(leadership.resign_shared().await, Ok(()));
+        wait_for_end(&cluster, failure.is_some()).await;
+    }
 }
 
 #[tokio::test]

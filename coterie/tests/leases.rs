@@ -131,3 +131,14 @@ async fn revocation_waits_for_the_lease() {
     assert_eq!(answer, Ok(0));
     assert!(time_including_suspend() >= until && !member.is_active());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settled_member_has_its_lease_and_knows_the_leaders() {
+    let cluster = TestCluster::start_with_leases(3, 10 * LEASE).await.unwrap();
+    let leader = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    let leadership = with_deadline("the leadership", leader.election("jobs").campaign()).await.unwrap();
+    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    with_deadline("settling", member.settled()).await;
+    assert!(member.is_active());
+    assert_eq!(member.election("jobs").leader().map(|it| it.id), Some(leadership.id()));
+}

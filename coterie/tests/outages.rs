@@ -6,7 +6,7 @@ use std::time::Duration;
 use coterie::testing::TestCluster;
 use coterie::{DeathEvent, Epoch, Error, LocalSeed, ViewEvent};
 use coterie_common::net::ports;
-use coterie_test_support::with_deadline;
+use coterie_test_support::{eventually, with_deadline};
 
 use crate::member::{id, wait_for_change};
 
@@ -29,6 +29,33 @@ async fn set_tags_and_leave_return_without_a_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn view_ages_and_calls_learn_the_cause_only_during_an_outage() {
+    let directory = tempfile::tempdir().unwrap();
+    let address = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0].to_string();
+    let seed = start_seed(&address, directory.path()).await;
+    let member =
+        with_deadline("joining", coterie::join("127.0.0.1:0").seeds([&address]).into_future()).await.unwrap();
+    seed.stop().await;
+    let (limit, stale) = (Duration::from_millis(50), Duration::from_secs(2));
+    let late = with_deadline("the timeout", member.with_commit_timeout(limit).set_tags([("a", "b")])).await;
+    assert!(matches!(&late, Err(Error::Unsure(text)) if text.contains("within 50ms")), "{late:?}");
+    let wait_for = async |is_outage: bool| {
+        eventually("the age and the obstacle", async || {
+            let (age, obstacle) = (member.view_age(), member.obstacle());
+            let names_outage = obstacle.as_ref().map(|text| text.starts_with("no seed with a quorum"));
+            let is_expected = (age > stale, names_outage) == (is_outage, is_outage.then_some(true));
+            if is_expected { Ok(()) } else { Err((age, obstacle)) }
+        })
+        .await;
+    };
+    wait_for(true).await;
+    let _seed = start_seed(&address, directory.path()).await;
+    let patient = member.with_commit_timeout(Duration::MAX);
+    with_deadline("the commit", patient.set_tags([("a", "c")])).await.unwrap();
+    wait_for(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cancelled_leave_is_still_a_leave() {
     let cluster = TestCluster::start(1).await.unwrap();
     let observer = with_deadline("joining", cluster.join().into_future()).await.unwrap();
@@ -42,6 +69,31 @@ async fn cancelled_leave_is_still_a_leave() {
     })
     .await;
     assert_eq!(end.event, ViewEvent::Left(left));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn join_that_is_cancelled_after_the_admission_is_a_leave() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let observer = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    let mut changes = observer.changes();
+    let mut joining = cluster.join().into_future();
+    // The first poll starts the member. It can finish only if this thread stalls for the whole join.
+    while let Some(joined) = futures_util::FutureExt::now_or_never(&mut joining) {
+        joined.unwrap().leave().await;
+        (changes, joining) = (observer.changes(), cluster.join().into_future());
+    }
+    // Only a member that knows of its admission has a link.
+    eventually("a link", async || {
+        let links = observer.metrics().await.unwrap().get("coterie_links");
+        if links == Some(1.0) { Ok(()) } else { Err(links) }
+    })
+    .await;
+    drop(joining);
+    let end = wait_for_change(&mut changes, "the departure", |change| {
+        matches!(change.event, ViewEvent::Left(_) | ViewEvent::Died(..))
+    })
+    .await;
+    std::assert_matches!(end.event, ViewEvent::Left(_));
 }
 
 /// Starts the only seed of a cluster. The previous one may not have released its port and its file yet.
@@ -75,12 +127,14 @@ async fn restore_resets_epochs_and_later_deaths_are_delivered() {
         member.set_tags([("round", round.to_string())]).await.unwrap();
     }
     let before = member.view().epoch;
+    assert_eq!(member.view_and_resets().1, 0);
     let mut changes = member.changes();
     let mut deaths = member.deaths();
     seed.stop().await;
     let _seed = start_seed(&address, &copy).await;
     let reset =
         wait_for_change(&mut changes, "the reset", |change| change.event == ViewEvent::EpochsReset).await;
+    assert_eq!(member.view_and_resets().1, 1);
     assert!(reset.view.epoch < before && reset.view.at(member.address()).unwrap().tags["round"] == "9");
     assert_eq!(changes.next().await.unwrap().event, ViewEvent::Missed);
     std::assert_matches!(with_deadline("the gap", deaths.next()).await, Some(DeathEvent::Gap { .. }));

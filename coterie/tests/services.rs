@@ -231,3 +231,37 @@ async fn registration_commits_while_another_instance_keeps_changing() {
         () = changes => {}
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reason_is_cut_and_ends_with_the_problem() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    member.register(ServiceInstance::new("web", 80)).await.unwrap();
+    let long = "x".repeat(100);
+    for (health, reason, shown) in [
+        (Health::Unhealthy, "disk\nfull", Some("disk full")),
+        (Health::Unhealthy, "", None),
+        (Health::Degraded, &long, Some(&long[..64])),
+        (Health::Healthy, "fine", None),
+    ] {
+        member.set_instance_health_with_reason("web", health, reason).await.unwrap();
+        let instance = member.catalog().endpoints("web")[0].instance.clone();
+        assert_eq!((instance.health, instance.reason.as_deref()), (health, shown));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_of_a_registration_counts_the_other_instances_and_changes_nothing() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    let large =
+        |id: usize| ServiceInstance::new("web", 80).with_id(id.to_string()).with_tag("x".repeat(8_000));
+    for id in 0..8 {
+        member.register(large(id)).await.unwrap();
+    }
+    assert_eq!(member.check_registration(&large(0).with_weight(2)), Ok(()));
+    std::assert_matches!(member.check_registration(&large(8)), Err(Error::Limit(_)));
+    std::assert_matches!(member.check_registration(&large(0).with_weight(0)), Err(Error::Usage(_)));
+    member.register(ServiceInstance::new("api", 81)).await.unwrap();
+    assert!(member.catalog().endpoints("web").iter().all(|it| it.instance.weight == 1));
+}

@@ -180,8 +180,32 @@ impl Candidacy {
     ///
     /// If the future is dropped, the withdrawal continues in the background.
     pub async fn withdraw(self) -> Result<(), Error> {
-        self.handle.withdraw();
-        error_of(self.handle.ended().await).map_or(Ok(()), Err)
+        self.end(None);
+        self.ended().await
+    }
+
+    /// Withdraws without waiting, and without consuming the handle. Only the first end counts.
+    ///
+    /// With a `failure`, the seeds record that the work has failed. The text says what has failed, and every member can
+    /// read it in the history.
+    pub fn end(&self, failure: Option<&str>) {
+        let Some(failure) = failure else { return self.handle.withdraw() };
+        self.handle.explain(failure.to_owned());
+        self.handle.fail();
+    }
+
+    /// Waits without a time limit until the candidacy has ended. It does not withdraw.
+    ///
+    /// # Errors
+    ///
+    /// As [`withdraw`](Self::withdraw).
+    ///
+    /// # Cancellation
+    ///
+    /// Dropping the future is safe.
+    pub fn ended(&self) -> impl Future<Output = Result<(), Error>> + Send + use<> {
+        let ended = self.handle.ended();
+        async move { error_of(ended.await).map_or(Ok(()), Err) }
     }
 }
 

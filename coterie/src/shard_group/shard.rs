@@ -91,6 +91,17 @@ impl Shard {
     /// minutes of the one before, another candidate gets it for a growing pause. A panic that drops the shard
     /// has the same effect.
     pub fn fail(self) {
-        self.handle.mark_failed();
+        self.end(true);
+    }
+
+    /// Releases the shard without consuming the handle. Stop the work first. Only the first end counts.
+    ///
+    /// If `has_failed`, it has the effect of [`fail`](Self::fail). Unless the shard was lost before, [`lost`](Self::lost)
+    /// then returns [`LossReason::Resigned`].
+    pub fn end(&self, has_failed: bool) {
+        if has_failed {
+            self.handle.mark_failed();
+        }
+        self.handle.release();
     }
 }

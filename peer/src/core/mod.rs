@@ -395,6 +395,11 @@ impl Peer {
         self.seeds.has_quorum(self.cx.now)
     }
 
+    /// Returns when a seed with a quorum last answered, or this peer last changed to another cluster.
+    pub fn last_seed_quorum(&self) -> Instant {
+        self.seeds.last_quorum()
+    }
+
     /// Returns whether the seeds grant leases and this member has none.
     pub fn lacks_lease(&self) -> bool {
         self.membership.incarnation().is_some() && self.seeds.lacks_lease()

@@ -43,9 +43,9 @@ mod wrapped;
 pub use coterie_common::ServiceError;
 pub use metrics::metric_catalog;
 pub use node::{
-    CampaignHandle, Candidacies, CandidacyHandle, CandidacyState, ChangeSource, Elections, Handle, Options,
-    PeerEvent, PeerStatus, Services, ShardHandle, ShardState, TopicWatch, Topics, WATCHED_TOPICS_MAX, start,
-    start_since,
+    CampaignHandle, Candidacies, CandidacyHandle, CandidacyState, ChangeSource, EVENT_TARGET, Elections,
+    Handle, Options, PeerEvent, PeerStatus, SeedContact, Services, ShardHandle, ShardState, TopicWatch,
+    Topics, WATCHED_TOPICS_MAX, start, start_since,
 };
 pub(crate) use node::{SUBSCRIBER_LAG_MAX, StepObserver, start_observed};
 pub use witnessed::keep_witness;

@@ -51,6 +51,7 @@ mod unix {
                     {
                         Ok(Ok(mut link)) => {
                             member.set_warning(&NO_WITNESS, None).await;
+                            tracing::debug!("the peer at {} is this member's witness", socket.display());
                             link.closed().await;
                             backoff.reset();
                             "the peer has closed the connection".to_owned()

@@ -136,6 +136,11 @@ impl Clusters {
         self.last_own_quorum = now;
     }
 
+    /// Returns the time of the last [`record_own_quorum`](Self::record_own_quorum).
+    pub(super) fn last_own_quorum(&self) -> Instant {
+        self.last_own_quorum
+    }
+
     /// Returns whether a seed of this peer's cluster recently showed that it has a quorum.
     pub(super) fn has_recent_quorum(&self, now: Instant) -> bool {
         now < self.last_own_quorum + self.quorum_timeout

@@ -280,6 +280,11 @@ impl SeedSessions {
         self.introduced().next().is_some() && self.clusters.has_recent_quorum(now)
     }
 
+    /// Returns when a seed of this peer's cluster last showed that it has a quorum.
+    pub(crate) fn last_quorum(&self) -> Instant {
+        self.clusters.last_own_quorum()
+    }
+
     /// Returns whether the last `PONG` on an open session was ready.
     pub(crate) fn has_ready_seed(&self) -> bool {
         self.open().any(|seed| self.slots.get(seed).session.is_ready)

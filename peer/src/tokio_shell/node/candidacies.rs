@@ -114,11 +114,7 @@ pub struct CandidacyHandle {
 impl CandidacyHandle {
     /// Returns the state at this moment.
     pub fn state(&self) -> CandidacyState {
-        let is_stopped = self.state.has_changed().is_err();
-        match self.state.borrow().clone() {
-            CandidacyState::Joining | CandidacyState::Joined if is_stopped => CandidacyState::Stopped,
-            state => state,
-        }
+        current_state(&self.state)
     }
 
     /// Waits until the seeds have accepted the candidacy or it has ended, and returns the state.
@@ -154,20 +150,30 @@ impl CandidacyHandle {
     }
 
     /// States why the candidacy is about to end. Every member can read the text in the history.
-    #[cfg(feature = "cli")]
-    pub(crate) fn explain(&self, text: String) {
+    pub fn explain(&self, text: String) {
         let _ = self.requests.send((self.id, CandidacyRequest::Explain(text)));
     }
 
     /// Like [`withdraw`](Self::withdraw), and reports to the seeds that the work has failed. Only the first end counts.
-    pub(crate) fn fail(&self) {
+    pub fn fail(&self) {
         let _ = self.requests.send((self.id, CandidacyRequest::Fail));
     }
 
     /// Waits until the state is final, and returns it.
-    pub async fn ended(&self) -> CandidacyState {
-        let _ = self.state.clone().wait_for(|_| false).await;
-        self.state()
+    pub fn ended(&self) -> impl Future<Output = CandidacyState> + Send + use<> {
+        let mut state = self.state.clone();
+        async move {
+            let _ = state.wait_for(|_| false).await;
+            current_state(&state)
+        }
+    }
+}
+
+fn current_state(state: &watch::Receiver<CandidacyState>) -> CandidacyState {
+    let is_stopped = state.has_changed().is_err();
+    match state.borrow().clone() {
+        CandidacyState::Joining | CandidacyState::Joined if is_stopped => CandidacyState::Stopped,
+        state => state,
     }
 }
 
@@ -309,6 +315,7 @@ impl CandidacyTable {
                         lease,
                         has_lapsed,
                         has_failed: AtomicBool::new(false),
+                        is_released: AtomicBool::new(false),
                         state,
                         requests,
                     };

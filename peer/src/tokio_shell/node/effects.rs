@@ -11,16 +11,21 @@ use coterie_common::net::task::report;
 use coterie_common::net::token_file::read_token_again;
 use coterie_common::net::{Identity, diagnostics, probe};
 use coterie_common::wire::message::LinkMessage;
-use coterie_common::{Address, Finding, HostEvidence, MemberId, Message, ProbeOrder, Wire, wire::codec};
+use coterie_common::{
+    Address, EventLine, Finding, HostEvidence, MemberId, Message, ProbeOrder, Wire, wire::codec,
+};
 use tokio::time::timeout;
 
 use super::{CongestedLink, DIAL_TIME_MAX, Node, NodeEvent, PeerEvent, SeedConnection};
 use crate::core::{ConnectionId, Counter, Effect, Input, SeedSlot};
 
+/// The `tracing` target of a peer's events, at the level `TRACE`. The field `event` has the name of the event.
+pub const EVENT_TARGET: &str = "coterie::event";
+
 impl Node {
     pub(super) fn perform(&mut self, effect: Effect) {
         match effect {
-            Effect::Log(line) => self.event_log.log(&line),
+            Effect::Log(line) => self.log(&line),
             Effect::Send { to, message } => self.send(&[to], &message),
             Effect::SendMany { to, message } => self.send(&to, &message),
             Effect::Close(connection) => {
@@ -83,6 +88,14 @@ impl Node {
                 self.app.activity.set(&self.clock, None);
                 self.exit_result = Some(result);
             }
+        }
+    }
+
+    /// Writes `line` to the event log, and to `tracing` unless it has the text of a broadcast.
+    fn log(&self, line: &EventLine) {
+        self.event_log.log(line);
+        if !matches!(line.event(), "GOSSIP" | "GOSSIP_SENT") {
+            tracing::trace!(target: EVENT_TARGET, event = line.event(), "{}: {}", self.options.address, line.body());
         }
     }
 

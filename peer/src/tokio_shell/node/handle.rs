@@ -19,6 +19,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use super::activity::ActiveUntil;
 use super::campaigns::{CampaignTable, Elections};
 use super::candidacies::{Candidacies, CandidacyTable};
+use super::contact::SeedContact;
 use super::leave_gate::LeaveGate;
 use super::own_event::OwnEvent;
 use super::services::Services;
@@ -129,6 +130,7 @@ pub struct Handle {
     candidacies: Candidacies,
     topics: Topics,
     services: Services,
+    seed_contact: SeedContact,
     local_address: watch::Receiver<SocketAddr>,
     member_address: watch::Receiver<Address>,
     exit_statement: watch::Receiver<Option<ExitStatement>>,
@@ -139,8 +141,8 @@ impl Handle {
         node_events: mpsc::Sender<NodeEvent>,
         broadcasts: mpsc::Sender<Bytes>,
         events: broadcast::Sender<PeerEvent>,
-        local_address: watch::Receiver<SocketAddr>,
-        member_address: watch::Receiver<Address>,
+        (local_address, member_address): (watch::Receiver<SocketAddr>, watch::Receiver<Address>),
+        seed_contact: SeedContact,
         exit_statement: watch::Receiver<Option<ExitStatement>>,
         services: Services,
     ) -> (Self, CampaignTable, CandidacyTable, TopicTable) {
@@ -158,6 +160,7 @@ impl Handle {
             candidacies,
             topics,
             services,
+            seed_contact,
             local_address,
             member_address,
             exit_statement,
@@ -188,6 +191,11 @@ impl Handle {
     /// Returns the shared handle that shows until when the peer is active.
     pub fn active_until(&self) -> &ActiveUntil {
         &self.active_until
+    }
+
+    /// Returns the handle that shows how well the seeds serve the peer.
+    pub fn seed_contact(&self) -> &SeedContact {
+        &self.seed_contact
     }
 
     /// Broadcasts a message to all other members. Waits while a link is congested.

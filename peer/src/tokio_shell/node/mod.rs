@@ -4,6 +4,7 @@ mod activity;
 mod campaigns;
 mod candidacies;
 mod change_policy;
+mod contact;
 mod dropped;
 mod effects;
 mod handle;
@@ -52,6 +53,8 @@ pub use candidacies::{Candidacies, CandidacyHandle, CandidacyState};
 pub use change_policy::ChangeSource;
 #[cfg(feature = "cli")]
 pub(crate) use change_policy::{DrainStore, Saving, TagStore};
+pub use contact::SeedContact;
+pub use effects::EVENT_TARGET;
 pub use handle::{Handle, PeerEvent, PeerStatus};
 pub use services::Services;
 pub use shard_handle::{ShardHandle, ShardState};
@@ -62,6 +65,7 @@ pub(crate) use {leave::LeaveDelay, own_state::DRAINED_LEADER_TIME_MAX};
 use activity::ActivityClock;
 use campaigns::CampaignTable;
 use candidacies::CandidacyTable;
+use contact::ContactPublisher;
 use handle::NodeEvent;
 use leave_gate::LeaveGate;
 use operator::{Operators, Origin};
@@ -230,6 +234,7 @@ struct Node {
     candidacies: CandidacyTable,
     topics: TopicTable,
     services: ServiceChannels,
+    contact: ContactPublisher,
     operators: Operators,
     leave_gate: LeaveGate,
     options: Options,
@@ -287,12 +292,13 @@ impl Node {
         let events = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
         let broadcasts = mpsc::channel(QUEUED_BROADCASTS_MAX);
         let (services, services_handle) = ServiceChannels::new();
+        let (contact, seed_contact) = ContactPublisher::new(clock);
         let (handle, campaigns, candidacies, topics) = Handle::new(
             node_events.0.clone(),
             broadcasts.0.clone(),
             events.clone(),
-            local_address.subscribe(),
-            member_address.subscribe(),
+            (local_address.subscribe(), member_address.subscribe()),
+            seed_contact,
             exit_statement.subscribe(),
             services_handle,
         );
@@ -304,6 +310,7 @@ impl Node {
             candidacies,
             topics,
             services,
+            contact,
             operators: Operators::new(handle.clone()),
             leave_gate: handle.leave_gate.clone(),
             clock,
@@ -537,6 +544,7 @@ impl Node {
             self.rotate_key();
         }
         self.publish_exit_statement();
+        self.contact.publish(&self.core);
     }
 
     /// Signs a new statement after each admission, and after a recovery has renamed the cluster.

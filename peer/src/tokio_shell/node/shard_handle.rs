@@ -35,6 +35,7 @@ pub struct ShardHandle {
     pub(super) has_lapsed: AtomicBool,
     /// Whether the application has reported a failure of the work.
     pub(super) has_failed: AtomicBool,
+    pub(super) is_released: AtomicBool,
     pub(super) state: watch::Receiver<ShardState>,
     pub(super) requests: Requests,
 }
@@ -60,6 +61,16 @@ impl ShardHandle {
         self.has_failed.store(true, Ordering::Release);
     }
 
+    /// Releases the shard now. Unless it was lost before, its state is then a loss with the reason `Resigned`.
+    pub fn release(&self) {
+        if !self.is_released.swap(true, Ordering::AcqRel) {
+            let has_failed = self.has_failed.load(Ordering::Acquire) || std::thread::panicking();
+            let release =
+                if has_failed { CandidacyRequest::ReleaseFailed } else { CandidacyRequest::Release };
+            let _ = self.requests.send((self.candidacy, release(vec![(self.index, self.token)])));
+        }
+    }
+
     /// Returns whether the ownership ends with the peer's lease.
     #[cfg(feature = "cli")]
     pub(crate) fn needs_lease(&self) -> bool {
@@ -71,9 +82,11 @@ impl ShardHandle {
     pub fn state(&self) -> ShardState {
         let is_stopped = self.state.has_changed().is_err();
         let state = *self.state.borrow();
+        let is_released = self.is_released.load(Ordering::Acquire);
         let active = |lease: &ActiveUntil| -> Option<Incarnation> { Some(lease.get()?.0) };
         if !matches!(state, ShardState::Lost(_))
             && !is_stopped
+            && !is_released
             && self.lease.as_ref().is_some_and(|lease| active(lease) != Some(self.member.incarnation))
             && !self.has_lapsed.swap(true, Ordering::AcqRel)
         {
@@ -83,6 +96,9 @@ impl ShardHandle {
         }
         match state {
             _ if self.has_lapsed.load(Ordering::Acquire) => ShardState::Lost(LossReason::LeaseLapsed),
+            ShardState::Owned | ShardState::ReleaseRequested if is_released => {
+                ShardState::Lost(LossReason::Resigned)
+            }
             ShardState::Owned | ShardState::ReleaseRequested if is_stopped => {
                 ShardState::Lost(LossReason::Left)
             }
@@ -107,8 +123,6 @@ impl ShardHandle {
 
 impl Drop for ShardHandle {
     fn drop(&mut self) {
-        let has_failed = *self.has_failed.get_mut() || std::thread::panicking();
-        let release = if has_failed { CandidacyRequest::ReleaseFailed } else { CandidacyRequest::Release };
-        let _ = self.requests.send((self.candidacy, release(vec![(self.index, self.token)])));
+        self.release();
     }
 }
