@@ -1,0 +1,95 @@
+//! Turns the arguments of `coterie.join` into the crate's builder.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use coterie::{ChangeSource, Tags};
+use coterie_common::base::text::{self, TextError};
+use pyo3::exceptions::PyUnicodeError;
+use pyo3::prelude::*;
+
+use crate::errors::{invalid, raise};
+use crate::member::Member;
+use crate::operation::Operation;
+
+/// The time that stands for a longer or an infinite one: ten years.
+const TIME_MAX: Duration = Duration::from_hours(10 * 365 * 24);
+
+/// The attributes of `coterie._options.Options`.
+#[derive(FromPyObject)]
+pub(crate) struct Options {
+    address: String,
+    seeds: Vec<String>,
+    seed_list: Option<PathBuf>,
+    token: Option<String>,
+    token_file: Option<PathBuf>,
+    timeout: Option<f64>,
+    tags: Tags,
+    hand_over_timeout: f64,
+    pause_tolerance: f64,
+    accept_changes_from: Option<String>,
+    witness: Option<PathBuf>,
+}
+
+/// Starts a member.
+#[pyfunction]
+pub(crate) fn join(options: Options) -> PyResult<Operation> {
+    let mut join = coterie::join(options.address)
+        .hand_over_timeout(duration(options.hand_over_timeout))
+        .pause_tolerance(duration(options.pause_tolerance));
+    join = match options.seed_list {
+        Some(file) => join.seed_list(file),
+        // The crate would read the environment instead.
+        None if options.seeds.is_empty() => {
+            return Err(invalid("the seed list is empty; pass at least one host:port in `seeds`"));
+        }
+        None => join.seeds(options.seeds),
+    };
+    for (key, value) in options.tags {
+        join = join.tag(key, value);
+    }
+    if let Some(token) = options.token {
+        join = join.token(token);
+    }
+    if let Some(file) = options.token_file {
+        join = join.token_file(file);
+    }
+    if let Some(timeout) = options.timeout {
+        join = join.timeout(duration(timeout));
+    }
+    if let Some(source) = options.accept_changes_from {
+        join = join.accept_changes_from(change_source(&source)?);
+    }
+    if let Some(socket) = options.witness {
+        join = join.witness(socket);
+    }
+    Ok(Operation::new(async move { join.await.map(|member| Member::new(&member)).map_err(raise) }))
+}
+
+fn duration(seconds: f64) -> Duration {
+    Duration::try_from_secs_f64(seconds.max(0.0)).map_or(TIME_MAX, |time| time.min(TIME_MAX))
+}
+
+fn change_source(name: &str) -> PyResult<ChangeSource> {
+    match name {
+        "nowhere" => Ok(ChangeSource::Nowhere),
+        "host" => Ok(ChangeSource::Host),
+        "anywhere" => Ok(ChangeSource::Anywhere),
+        _ => Err(invalid(format!(
+            r#"invalid accept_changes_from {name:?}: pass "nowhere", "host" or "anywhere""#
+        ))),
+    }
+}
+
+/// Returns the text of the seed list `file`, which has the content `bytes`.
+#[pyfunction]
+pub(crate) fn decode_seed_list(file: PathBuf, bytes: &[u8]) -> PyResult<String> {
+    match text::decode(bytes) {
+        Ok(text) => Ok(text.into_owned()),
+        // Hosts, ports and keys are ASCII, so a title or a note in a Windows code page does no harm.
+        Err(TextError::Malformed) => {
+            Ok(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned())
+        }
+        Err(error) => Err(PyUnicodeError::new_err(format!("{}: {error}", file.display()))),
+    }
+}
