@@ -66,6 +66,8 @@ pub(crate) struct Expected {
     pub(crate) name: Option<&'static str>,
     /// The port of its service `web`.
     pub(crate) web_port: Option<u16>,
+    /// The port of the instance of `web` that it registers once the upgrade allows that.
+    pub(crate) registered_port: Option<u16>,
     pub(crate) is_draining: bool,
     /// The election in which it is the only candidate.
     pub(crate) leads: Option<&'static str>,
@@ -213,6 +215,7 @@ impl Fixture {
             protocol,
             name,
             web_port: None,
+            registered_port: None,
             is_draining: false,
             leads: None,
             log,
@@ -410,6 +413,7 @@ pub(super) fn start_peer(
         protocol: Protocol::Latest,
         name: Some(name),
         web_port: None,
+        registered_port: None,
         is_draining: false,
         leads: None,
         log: record.log,

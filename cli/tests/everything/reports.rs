@@ -199,11 +199,12 @@ pub(super) fn explain_json(fixture: &mut Fixture, name: &str) {
 pub(super) fn is_evidence(fixture: &Fixture, evidence: &Value) -> bool {
     let Expected { address, incarnation, .. } = fixture.dead;
     let list = |key: &str| evidence[key].as_array().into_iter().flatten();
+    let was_member = |member: &&Expected| Some(member.incarnation) < evidence["epoch"].as_u64();
     let has_confirmed =
         |member: &Expected| list("confirmed").any(|it| it["node"] == member.address.to_string());
     fits(evidence, &json!({"address": address.to_string(), "incarnation": incarnation}))
         && list("seeds").filter(|seed| seed["finding"] == "refused").count() >= 2
-        && fixture.members.iter().filter(|member| member.protocol != Protocol::Json).all(has_confirmed)
+        && fixture.members.iter().filter(was_member).all(has_confirmed)
 }
 
 pub(super) fn explain_perfetto(fixture: &mut Fixture, name: &str) {

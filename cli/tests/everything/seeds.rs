@@ -45,6 +45,10 @@ pub(super) fn upgrade(fixture: &mut Fixture, name: &str) {
         fixture.member("older").address
     );
     fixture.wait_for(&older, || fixture.stdout(name), |text| text.ends_with(&older));
+    fixture
+        .members
+        .iter_mut()
+        .for_each(|member| member.web_port = member.web_port.or(member.registered_port));
 }
 
 pub(super) fn add(fixture: &mut Fixture, name: &str) {

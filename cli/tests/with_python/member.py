@@ -1,11 +1,12 @@
 """A member that prints each broadcast: `member.py ADDRESS [NAME PORT ELECTION]`. It runs until its stdin closes.
 
-With the optional arguments it has a `name` tag, advertises the service `web` and campaigns.
+With the optional arguments it has a `name` tag, campaigns, and registers the service `web` after the upgrade.
 """
 
 import os
 import sys
 import threading
+import time
 from pathlib import Path
 
 import coterie
@@ -21,14 +22,22 @@ def campaign(election):
         election.campaign().lost()
 
 
+def register(member, port):
+    while True:
+        try:
+            return member.register(coterie.ServiceInstance("web", port), timeout=None)
+        except coterie.UnsupportedError:
+            time.sleep(0.2)
+
+
 def run(address, name=None, port=None, election=None):
     seeds = Path("config.csv").read_text().splitlines()
     token = Path("join.token").read_text().strip()
-    options = {"tags": {"name": name}, "accept_changes_from": "nowhere"} if name else {}
+    options = {"tags": {"name": name}} if name else {}
     member = coterie.join(address, seeds=seeds, token=token, **options)
     threading.Thread(target=print_messages, args=[member.messages()], daemon=True).start()
     if name:
-        member.advertise("web", int(port), timeout=None)
+        threading.Thread(target=register, args=[member, int(port)], daemon=True).start()
         campaign(member.election(election))
 
 
