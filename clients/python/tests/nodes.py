@@ -1,5 +1,6 @@
 """Real seeds and peers on loopback. `cargo build` makes their program."""
 
+import json
 import os
 import re
 import shutil
@@ -93,6 +94,11 @@ class Nodes:
         status = subprocess.run([PROGRAM, "status"], capture_output=True, text=True, cwd=self.directory.name)
         found = re.search(r"^(\d+) of \d+ voters available", status.stdout, re.MULTILINE)
         return int(found[1]) if found else 0
+
+    def applied(self):
+        """Returns the index of the first seed's last entry. Only this shows that a waiting campaign is committed."""
+        seed = ":".join(self.seeds[0].split(",")[:2])
+        return json.loads(self.ask("status", "--seed", seed, "--format", "json"))["applied"]
 
     def has_logged(self, event, address):
         """Returns whether a seed has logged an event about a member."""

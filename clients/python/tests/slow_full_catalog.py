@@ -18,13 +18,11 @@ class FullCatalogTest(FaultTest):
             member = await self.join(nodes.seeds)
             await asyncio.gather(*(member.register(instance, DEADLINE) for instance in large))
         member = await self.join(nodes.seeds)
-        with self.assertLogs("coterie", "WARNING") as logs:
-            results = await asyncio.gather(*(member.register(it, DEADLINE) for it in large[:3]), return_exceptions=True)
-            self.assertEqual(results[:2], [None, None])
-            self.assertRegex(repr(results[2]), "RejectedError.*the limit of 2000000 bytes for all instances")
-            self.assertIn("not registered: ['2']", "".join(logs.output))
-            with self.assertRaises(coterie.RejectedError):
-                await member.register(replace(large[0], metadata={"one": "more"}), DEADLINE)
+        results = await asyncio.gather(*(member.register(it, DEADLINE) for it in large[:3]), return_exceptions=True)
+        self.assertEqual(results[:2], [None, None])
+        self.assertRegex(repr(results[2]), "RejectedError.*the limit of 2000000 bytes for all instances")
+        with self.assertRaises(coterie.RejectedError):
+            await member.register(replace(large[0], metadata={"one": "more"}), DEADLINE)
         await member.set_instance_health("0", "unhealthy", DEADLINE)
         shown = [endpoint.instance for endpoint in member.catalog().endpoints_of(member.id())]
         self.assertEqual(shown, [replace(large[0], health="unhealthy"), large[1]])

@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 import pathlib
+import re
 import select
 import signal
 import subprocess
@@ -32,7 +33,10 @@ async def until(condition, what):
 
 
 def wait_until(condition, what):
-    asyncio.run(until(condition, what))
+    deadline = time.monotonic() + DEADLINE
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.02)
 
 
 async def within_deadline(awaitable):
@@ -70,7 +74,18 @@ def own_id(member):
     return member.view().members[member.address]
 
 
-class FaultTest(unittest.IsolatedAsyncioTestCase):
+class LogTest(unittest.TestCase):
+    @contextlib.contextmanager
+    def assert_warns(self, pattern):
+        """Collects the package's warnings. A thread delivers them, so the block's end waits for one that matches."""
+        with self.assertLogs("coterie", "WARNING") as logs:
+            yield logs
+            with contextlib.suppress(AssertionError):
+                wait_until(lambda: re.search(pattern, "\n".join(logs.output)), pattern)
+            self.assertRegex("\n".join(logs.output), pattern)
+
+
+class FaultTest(LogTest, unittest.IsolatedAsyncioTestCase):
     """Each test starts its own nodes."""
 
     def nodes(self, seeds, is_secure=False, seed_options=()):
@@ -97,10 +112,10 @@ class FaultTest(unittest.IsolatedAsyncioTestCase):
 class Worker:
     """A Python process that imports the client from this checkout."""
 
-    def __init__(self, *arguments, pass_fds=(), **variables):
+    def __init__(self, *arguments, program=sys.executable, pass_fds=(), **variables):
         paths = os.pathsep.join([str(ROOT / "clients/python"), str(ROOT / "clients/python/tests")])
         self.process = subprocess.Popen(
-            [sys.executable, *arguments],
+            [program, *arguments],
             env={**os.environ, "PYTHONPATH": paths, **variables},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -138,9 +153,12 @@ class RemoteMember(Worker):
         super().__init__(str(ROOT / "clients/python/tests/remote_member.py"), json.dumps(options))
         self.read()
 
+    def send(self, expression):
+        self.process.stdin.write(f"{expression}\n".encode())
+
     def ask(self, expression):
         """Evaluates an expression with the names of remote_member.py, and returns its value through JSON."""
-        self.process.stdin.write(f"{expression}\n".encode())
+        self.send(expression)
         return self.read()
 
     def id(self):
@@ -160,7 +178,7 @@ class RemoteMember(Worker):
         wait_until(lambda: is_listed(self.id()), "the rejoin")
 
 
-class ClusterTest(unittest.TestCase):
+class ClusterTest(LogTest):
     """The tests of one class share three seeds, a Rust peer with the HTTP API, and a Python member that watches."""
 
     seed_options = ()
@@ -202,9 +220,19 @@ class ClusterTest(unittest.TestCase):
         self.addCleanup(worker.kill)
         return worker
 
-    def scenario(self, name):
-        """Starts a scenario of worker.py. Python reports unclosed sockets and lost tasks in it."""
-        return self.start("-X", "dev", str(ROOT / "clients/python/tests/worker.py"), name, *self.nodes.seeds)
+    def scenario(self, name, script="worker.py"):
+        """Starts a scenario of a script. Python reports unclosed sockets and lost tasks in it."""
+        return self.start("-X", "dev", str(ROOT / "clients/python/tests" / script), name, *self.nodes.seeds)
+
+    def remote(self, **options):
+        member = RemoteMember(seeds=self.nodes.seeds, token=self.token, **options)
+        self.addCleanup(member.kill)
+        return member
+
+    def assert_clean_exit(self, worker):
+        status, errors = worker.finish()
+        self.assertEqual(status, 0, errors)
+        self.assertNotRegex(errors, "Traceback|panicked|Fatal")
 
     def end_of(self, member):
         """Returns the change that removed a member, which may be given as text."""

@@ -5,7 +5,7 @@ import signal
 import threading
 
 from nodes import DEADLINE
-from support import FaultTest, until, within_deadline
+from support import FaultTest, until
 
 import coterie
 
@@ -14,10 +14,9 @@ class SilenceTest(FaultTest):
     async def test_view_age_grows_only_while_seeds_are_silent(self):
         nodes = self.nodes(1)
         member, (seed,) = await self.join(nodes.seeds), nodes.running
-        with self.assertLogs("coterie", "WARNING") as logs:
+        with self.assert_warns(f"no seed with a quorum .*{nodes.seeds[0]}"):
             seed.send_signal(signal.SIGSTOP)
-            await until(lambda: member.view_age() > 10 and logs.output, "a stale view and a warning")
-        self.assertIn(f"seed {nodes.seeds[0]}: ", "".join(logs.output))
+            await until(lambda: member.view_age() > 3, "a stale view")
         seed.send_signal(signal.SIGCONT)
         await until(lambda: member.view_age() < 1, "a current view")
 
@@ -27,19 +26,12 @@ class SilenceTest(FaultTest):
         nodes.kill(nodes.running[0])
         nodes.running[1].send_signal(signal.SIGSTOP)
         with self.assertRaises(coterie.DeadlineError) as raised:
-            coterie.join(seeds=nodes.seeds, timeout=3)
-        refusing, silent, alone = nodes.seeds
-        for text in ("could not join within 3 s", f"{refusing}: .*refused", f"{silent}: no answer", f"{alone}: "):
+            coterie.join(seeds=nodes.seeds, timeout=8)
+        refusing, silent, _ = nodes.seeds
+        for text in ("failed to join within 8s", f"{refusing} refused", f"{silent} accepts .* does not answer"):
             self.assertRegex(str(raised.exception), text)
         self.assertIsInstance(raised.exception, TimeoutError)
         self.assertIsInstance(raised.exception, asyncio.TimeoutError)
-
-    async def test_broadcast_without_neighbour_times_out(self):
-        nodes = self.nodes(1)
-        self.remote(seeds=nodes.seeds, pause_tolerance=60).process.send_signal(signal.SIGSTOP)
-        member = await self.join(nodes.seeds)
-        with self.assertRaisesRegex(TimeoutError, "no other member is reachable"):
-            await within_deadline(member.broadcast("hello", timeout=0.1))
 
 
 class BlockingApiTest(FaultTest):

@@ -50,12 +50,11 @@ class BlockingTest(ClusterTest):
             threading.Thread(target=take_shards, args=(member.shard_group("moving", 4).join(DEADLINE),)).start()
         with self.watcher.shard_group("moving", 4).watch(DEADLINE) as watch:
             wait_until(lambda: len(watch.current().shards_of(healthy.id())) == 2, "the balance")
-            with self.assertLogs("coterie", "WARNING") as logs:
+            with self.assert_warns(r"SHARD_FAILING .*moving"):
                 is_broken.set()
                 wait_until(lambda: len(watch.current().shards_of(healthy.id())) == 4, "the move")
             is_broken.clear()
             wait_until(lambda: len(watch.current().shards_of(sick.id())) == 2, "the return")
-        self.assertRegex(logs.output[0], r"released shard \d of moving without a request 5 times")
         # Ten grants would need pauses of more than `DEADLINE` in total.
         self.assertEqual([5 <= count < 10 for count in grants.values()], [True, True])
 
@@ -118,10 +117,8 @@ class AsyncioTest(FaultTest):
             await member.set_draining(True, DEADLINE)
             await until(lambda: not watch.current().shard_owner(0), "the hand-over")
         other = await stray.shard_group("jobs", 2).join(DEADLINE)
-        with self.assertLogs("coterie", "WARNING") as logs:
+        with self.assert_warns("has 2 shards, but this member expects 1"):
             await member.set_draining(False, DEADLINE)
-            await until(lambda: logs.output, "the refusal")
-        self.assertIn("has 2 shards, but this member expects 1", logs.output[0])
         await other.withdraw(DEADLINE)
         async with await candidacy.next(DEADLINE) as shard:
             self.assertEqual(shard.id, member.id())

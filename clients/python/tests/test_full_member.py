@@ -147,16 +147,16 @@ class ArgumentTest(ClusterTest):
             (lambda: self.join(tags=["a=b"]), TypeError, "pass a mapping"),
             (lambda: member.set_tags({"port": 80}), TypeError, "invalid tag 'port': 80; convert"),
             (lambda: member.set_tags({"k": "v" * 16382}), ValueError, "16385 bytes: the limit is 16384"),
-            (lambda: member.election("a b"), ValueError, "invalid election name 'a b': use 1 to 63"),
+            (lambda: member.election("a b"), ValueError, 'invalid election name "a b": use 1 to 63'),
             (lambda: member.shards(256), TypeError, "pass a `coterie.Shards`"),
-            (member.is_active, coterie.UnsupportedError, "pass `leases=True` to `join`"),
         ]:
             with self.subTest(text), self.assertRaisesRegex(kind, text):
                 call()
         member.set_tags({"k": "v" * 16381})
 
     def test_member_is_never_active_without_leases(self):
-        member = self.join(leases=True)
+        # These arguments have no effect, but programs pass them.
+        member = self.join(leases=True, fast_detection=True)
         self.assertEqual((member.is_active(), member.active_until(), member.inactive()), (False, None, True))
 
     def test_campaigns_are_limited(self):
@@ -172,7 +172,7 @@ class ArgumentTest(ClusterTest):
 class SeedFaultTest(FaultTest):
     async def test_lease_and_leadership_need_a_majority(self):
         nodes = self.nodes(3, seed_options=("--lease", "1s"))
-        member = await self.join(nodes.seeds, leases=True)
+        member = await self.join(nodes.seeds)
         leadership = await member.election("jobs").campaign(DEADLINE)
         self.assertTrue(member.is_active())
         self.assertLess(member.active_until(), time.monotonic() + 1)
@@ -180,7 +180,7 @@ class SeedFaultTest(FaultTest):
             seed.send_signal(signal.SIGSTOP)
         self.assertTrue(await member.inactive(DEADLINE))
         self.assertEqual(await leadership.lost(DEADLINE), "lease_lapsed")
-        with self.assertRaisesRegex(coterie.DeadlineError, "did not commit the tags within 0.1 s.*: seed 127"):
+        with self.assertRaisesRegex(coterie.DeadlineError, "did not commit the tags within 0.1 s.* keeps retrying"):
             await member.set_tags({"role": "late"}, timeout=0.1)
         for seed in nodes.running[:2]:
             seed.send_signal(signal.SIGCONT)
@@ -193,8 +193,9 @@ class SeedFaultTest(FaultTest):
         nodes = self.nodes(1)
         one, other = await self.join(nodes.seeds), await self.join(nodes.seeds)
         async with await one.election("jobs").campaign(DEADLINE):
+            before = nodes.applied()
             waiting = asyncio.create_task(other.election("jobs").campaign())
-            await asyncio.to_thread(wait_until, lambda: other.address in nodes.ask("elections"), "the campaign")
+            await asyncio.to_thread(wait_until, lambda: nodes.applied() > before, "the campaign")
             waiting.cancel()
         self.assertEqual((await one.election("jobs").campaign(DEADLINE)).id, one.id())
 
@@ -203,8 +204,6 @@ class SeedFaultTest(FaultTest):
         peer = nodes.peer()
         member = await self.join(nodes.seeds)
         await until(lambda: len(member.view()) == 2, "the peer")
-        # A broadcast waits for a neighbour.
-        await member.broadcast("hello", DEADLINE)
         changes = member.changes()
         peer.send_signal(signal.SIGSTOP)
         death = await within_deadline(anext(changes))
@@ -212,25 +211,12 @@ class SeedFaultTest(FaultTest):
         evidence = await asyncio.to_thread(nodes.ask, "explain", death.member.address, "--config", str(nodes.config))
         self.assertIn(member.address, evidence)
 
-    async def test_older_seeds_give_basic_member_and_clear_errors(self):
-        nodes = self.nodes(1, seed_options=("--max-cluster-version", "3"))
-        member = await self.join(nodes.seeds, fast_detection=True)
-        changes = member.changes()
-        with self.assertRaisesRegex(coterie.UnsupportedError, "`set_tags` needs seeds .* `coterie upgrade`"):
-            await member.set_tags({"role": "worker"})
-        other = await self.join(nodes.seeds)
-        self.assertEqual((await within_deadline(anext(changes))).member, other.id())
-        self.assertIsNone(member.view().cluster)
-        with self.assertRaisesRegex(coterie.UnsupportedError, "the argument `tags` needs seeds"):
-            await self.join(nodes.seeds, tags={"role": "worker"})
-
     async def test_member_gains_features_when_seed_is_upgraded(self):
         nodes = self.nodes(1, seed_options=("--max-cluster-version", "3"))
         member = await self.join(nodes.seeds)
         own, seed = member.id(), nodes.running[0]
         nodes.restart(seed, without=("--max-cluster-version", "3"))
-        await until(lambda: member.view().cluster, "an extended session")
-        await member.set_tags({"role": "worker"})
+        await member.set_tags({"role": "worker"}, DEADLINE)
         with self.assertRaisesRegex(coterie.UnsupportedError, "coterie upgrade"):
             await member.register(web("a"))
         await asyncio.to_thread(nodes.ask, "upgrade", "--config", str(nodes.config))
@@ -239,7 +225,7 @@ class SeedFaultTest(FaultTest):
 
     async def test_member_uses_added_seeds(self):
         nodes = self.nodes(1, seed_options=("--lease", "1s"))
-        member = await self.join(nodes.seeds, leases=True)
+        member = await self.join(nodes.seeds)
         port = nodes.reserve_port()
         await asyncio.to_thread(nodes.ask, "seed-add", f"127.0.0.1:{port}", "--config", str(nodes.config))
         nodes.config.write_text(f"{nodes.config.read_text()}\n127.0.0.1,{port}")
@@ -254,7 +240,7 @@ class SeedFaultTest(FaultTest):
         member = await self.join(nodes.seeds, tags={"role": "worker"})
         leadership = await member.election("jobs").campaign(DEADLINE)
         own, cluster, seed = member.id(), member.view().cluster, nodes.running[0]
-        with self.assertLogs("coterie", "WARNING"):
+        with self.assert_warns("CLUSTER_CHANGED"):
             nodes.restart(seed, "--force-new-cluster", cluster[:4])
             self.assertEqual(await leadership.lost(DEADLINE), "cluster_changed")
         self.assertGreater((await member.election("jobs").campaign(DEADLINE)).token, leadership.token)

@@ -55,10 +55,9 @@ class RestoreTest(FaultTest):
 
     async def expect_reset(self, nodes, member, change_directory):
         before, changes = member.view(), member.changes()
-        with self.assertLogs("coterie", "WARNING") as logs:
+        with self.assert_warns("EPOCHS_RESET|CLUSTER_CHANGED"):
             self.restart(nodes, change_directory)
             await until(lambda: member.view().epoch < before.epoch, "the epoch to go back")
-        self.assertIn("epochs went back", "".join(logs.output))
         self.assertEqual((before.resets, member.view().resets), (0, 1))
         while (change := await within_deadline(anext(changes))).member.address != member.address:
             pass

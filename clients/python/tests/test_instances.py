@@ -4,11 +4,10 @@ import asyncio
 import copy
 import ipaddress
 import pickle
-import re
-import subprocess
 from dataclasses import replace
 
-from nodes import DEADLINE, ROOT
+from nodes import DEADLINE
+from readme import programs
 from support import ClusterTest, FaultTest, first, until, wait_until, web
 
 import coterie
@@ -86,9 +85,6 @@ class SecureInstanceTest(InstanceTest):
     # The lease is so long that no stall of the machine ends it.
     seed_options = ("--lease", "60s")
 
-    def join(self):
-        return super().join(leases=True)
-
 
 class InterfaceTest(ClusterTest):
     own = InstanceTest.own
@@ -101,18 +97,18 @@ class InterfaceTest(ClusterTest):
         addresses += ["010.0.0.1", "::ffff:0.0.0.0", "a" * 64, "a." * 127 + "a"]
         for instance, kind, text in [
             ("web", TypeError, "pass one such as `coterie.ServiceInstance"),
-            (ServiceInstance("Web", 80), ValueError, "invalid service name 'Web'"),
+            (ServiceInstance("Web", 80), ValueError, 'invalid service name "Web"'),
             *((web(name), ValueError, "invalid ID: use 1 to 255") for name in ("", "é" * 128, "a\tb", "\x85")),
             (web(1), TypeError, "the ID 1; convert"),
             (web("\ud800"), ValueError, "not valid Unicode"),
-            *((replace(web("a"), port=port), ValueError, "the port") for port in (-1, 65536, "80", True)),
+            *((replace(web("a"), port=port), ValueError, "invalid port") for port in (-1, 65536, "80", True)),
             *((web("a", address=address), ValueError, "the address .* without a port") for address in addresses),
             (web("a", address=ipaddress.ip_address("::1")), TypeError, "convert it with `str`"),
-            *((web("a", weight=weight), ValueError, "the weight") for weight in (0, 65536, 1.0)),
-            (web("a", health=True), ValueError, 'the health True: pass "healthy"'),
-            (web("a", tags=["a\x1b"]), ValueError, r"control character in the tag 'a\\x1b'"),
+            *((web("a", weight=weight), ValueError, "weight") for weight in (0, 65536, 1.0)),
+            (web("a", health=True), ValueError, 'invalid health True: pass "healthy"'),
+            (web("a", tags=["a\x1b"]), ValueError, "control character in the tag"),
             (web("a", tags=[2]), TypeError, "the tag 2"),
-            (web("a", metadata={"": "v"}), ValueError, "metadata key ''"),
+            (web("a", metadata={"": "v"}), ValueError, 'metadata key ""'),
             (web("a", metadata={"version": 2}), TypeError, "metadata value 2"),
             (of_size("a", 8193), ValueError, "takes 8193 bytes .* the limit is 8192"),
         ]:
@@ -122,9 +118,9 @@ class InterfaceTest(ClusterTest):
             (lambda: web("a", tags="canary"), TypeError, "pass a list"),
             (lambda: web("a", tags={"zone": "a"}), TypeError, "put pairs into `metadata`"),
             (lambda: web("a", metadata=["k=v"]), TypeError, "pass a mapping"),
-            (lambda: member.set_instance_health("a", "passing"), ValueError, "the health 'passing'"),
-            (lambda: member.set_instance_health("plain", "healthy"), ValueError, "call `register` first"),
-            (lambda: member.set_instance_draining("b", True), ValueError, "no instance 'b'"),
+            (lambda: member.set_instance_health("a", "passing"), ValueError, "invalid health 'passing'"),
+            (lambda: member.set_instance_health("plain", "healthy"), ValueError, "register it first"),
+            (lambda: member.set_instance_draining("b", True), ValueError, 'no instance "b"'),
             (lambda: member.deregister(web("a")), TypeError, "pass a string"),
         ]:
             with self.subTest(text), self.assertRaisesRegex(kind, text):
@@ -168,31 +164,27 @@ class InterfaceTest(ClusterTest):
             endpoint.instance.metadata["k"] = "other"
 
     def test_readme_example_runs(self):
-        section = (ROOT / "clients/python/README.md").read_text(encoding="utf-8").split("### Registered instances")[1]
         member, lines = self.join(), []
-        program = re.search(r"```python\n(.*?)```", section, re.DOTALL)[1]
+        program = programs("Registered instances")[0]
         exec(program, {"coterie": coterie, "member": member, "print": lambda *words: lines.append(words)})
         self.assertIn(("127.0.0.1:8002", 5), lines)
 
-    def test_operator_cannot_drain_a_python_member_by_default(self):
+    def test_operator_on_the_same_host_can_drain_a_python_member_by_default(self):
         member = self.join()
         member.register(web("a"), DEADLINE)
-        wait_until(lambda: self.watcher.catalog().endpoints_of(member.id()), "the instance")
-        with self.assertRaises(subprocess.CalledProcessError) as failure:
-            self.nodes.ask("drain", member.address, "--config", str(self.nodes.config))
-        self.assertIn("does not allow a drain", failure.exception.stderr.decode())
-        self.assertTrue(member.catalog().endpoints_of(member.id())[0].is_available)
+        self.nodes.ask("drain", member.address)
+        wait_until(lambda: member.catalog().endpoints_of(member.id())[0].is_member_draining, "the drain")
 
 
 class SeedFaultTest(FaultTest):
     async def test_instance_waits_for_newer_seeds_and_the_upgrade(self):
         nodes = self.nodes(1, seed_options=("--max-cluster-version", "4"))
         member, (seed,) = await self.join(nodes.seeds), nodes.running
-        with self.assertLogs("coterie", "WARNING"), self.assertRaisesRegex(coterie.UnsupportedError, "version 5"):
+        with self.assertRaisesRegex(coterie.UnsupportedError, "version 5"):
             await member.register(CANARY, DEADLINE)
         nodes.restart(seed, without=("--max-cluster-version", "4"))
         await member.set_tags({"session": "new"}, DEADLINE)
-        with self.assertRaisesRegex(coterie.UnsupportedError, "rejected the request: .*coterie upgrade"):
+        with self.assertRaisesRegex(coterie.UnsupportedError, "coterie upgrade"):
             await member.register(CANARY, DEADLINE)
         await asyncio.to_thread(nodes.ask, "upgrade")
         await until(lambda: member.catalog().endpoints("web") == [Endpoint(member.id(), CANARY)], "the instance")
@@ -221,7 +213,7 @@ class SeedFaultTest(FaultTest):
 
         self.addCleanup(asyncio.create_task(watch()).cancel)
         former, cluster = server.id(), client.view().cluster
-        with self.assertLogs("coterie", "WARNING"):
+        with self.assert_warns("CLUSTER_CHANGED"):
             recovered = nodes.restart(seed, "--force-new-cluster", cluster[:4])
             await until(lambda: cluster not in (client.view().cluster, server.view().cluster), "the recovery")
             await asyncio.to_thread(nodes.ask, "backup", "save", "cluster.backup")

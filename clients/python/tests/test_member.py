@@ -62,11 +62,11 @@ class MemberTest(unittest.TestCase):
             self.assertNotIn("localhost", one.address)
 
     def test_what_cannot_be_meant_is_named(self) -> None:
-        with self.assertRaisesRegex(ValueError, "invalid address '127.0.0.1': expected host:port"):
+        with self.assertRaisesRegex(ValueError, '"127.0.0.1" is not `ip:port`'):
             coterie.join(seeds=["127.0.0.1"])
         with self.assertRaises((asyncio.TimeoutError, TimeoutError)):
             coterie.join(seeds=[f"127.0.0.1:{self.nodes.reserve_port()}"], timeout=0.2)
-        with self.assertRaisesRegex(ValueError, "cannot be a member: .* is not a routable address"):
+        with self.assertRaisesRegex(ValueError, "is a wildcard address"):
             coterie.join("0.0.0.0:0", seeds=self.nodes.seeds, timeout=DEADLINE)
 
 
@@ -95,7 +95,7 @@ class ClosedTest(unittest.TestCase):
         digit = self.nodes.token[-40]
         forged = self.nodes.token[:-40] + ("1" if digit == "0" else "0") + self.nodes.token[-39:]
         for token, why in (("", "requires a token"), (forged, "was not signed by a seed")):
-            with self.assertRaisesRegex(ValueError, f"cannot be a member: .* {why}"):
+            with self.assertRaisesRegex(ValueError, f"rejected: .* {why}"):
                 self.join(token)
         one, other = (line.rpartition(",") for line in self.nodes.seeds[:2])
         exchanged = [f"{one[0]},{other[2]}", f"{other[0]},{one[2]}"]
@@ -113,6 +113,14 @@ class ClosedTest(unittest.TestCase):
             self.assertEqual(first(changes, what="died").member.address, address)
             self.assertEqual(first(changes, what="joined").member.address, address)
 
-    def test_without_the_library_for_keys_it_is_told_what_is_missing(self) -> None:
-        program = "import sys; sys.modules['cryptography'] = None; import coterie; coterie.join(seeds=sys.argv[1:])"
-        self.assertIn("pip install cryptography", Worker("-c", program, *self.nodes.seeds).finish()[1])
+    def test_member_needs_no_other_package_and_reads_no_variable(self) -> None:
+        # With -S, Python finds no installed package.
+        program = (
+            "import sys, coterie\n"
+            "with coterie.join(seeds=sys.argv[2:], token=sys.argv[1], timeout=30) as member: member.set_tags({})"
+        )
+        names = ("CONFIG", "SEEDS", "TOKEN_FILE", "LISTEN", "NETWORK", "FAILURE_TIMEOUT", "TAGS")
+        variables = {f"COTERIE_{name}": f"{self.nodes.directory.name}/missing" for name in names}
+        worker = Worker("-S", "-c", program, self.nodes.token, *self.nodes.seeds, **variables)
+        self.addCleanup(worker.kill)
+        self.assertEqual(worker.finish(), (0, ""))

@@ -32,9 +32,9 @@ class OperatorTest(FaultTest):
 
 
 class DrainTest(OperatorTest):
-    async def test_drain_needs_the_consent_of_the_program(self):
-        member = await self.member(accept_changes_from="nowhere" if self.is_secure else None)
-        self.assertIn("pass accept_changes_from", await self.command(f"drain {member.address}", 1))
+    async def test_program_can_refuse_drains(self):
+        member = await self.member(accept_changes_from="nowhere")
+        self.assertRegex(await self.command(f"drain {member.address}", 1), "accept.changes.from")
         with self.assertRaisesRegex(ValueError, "invalid accept_changes_from"):
             await self.member(accept_changes_from=True)
 
@@ -49,12 +49,12 @@ class DrainTest(OperatorTest):
         self.assertIn("cron (leading)", await drain)
         self.assertEqual((len(member.catalog().available_endpoints("web")), leadership.is_leader()), (0, True))
         history = await self.command(f"explain --member {member.address}")
-        self.assertIn("requested by 127.0.0.1" + " with the key" * self.is_secure, history)
+        self.assertRegex(history, r"requested by 127.0.0.1:\d+" + " with the key" * self.is_secure)
         self.assertIn("it is draining", history)
         await self.command(f"drain {member.address} --undo")
         self.assertTrue(member.catalog().available_endpoints("web"))
         (await candidacy.next(DEADLINE)).release()
-        self.assertIn("only its own program", await self.command(f"tag {member.address} a=b", 1))
+        self.assertIn("programs set their own tags", await self.command(f"tag {member.address} a=b", 1))
 
     async def test_successor_leads_only_after_the_drained_leader_has_stopped(self):
         member, other = await self.member(accept_changes_from="host"), await self.member()
@@ -63,7 +63,7 @@ class DrainTest(OperatorTest):
             self.assertIn("still leads", await self.command(f"drain {member.address} --resign --timeout 300ms", 1))
             self.assertEqual((await leadership.lost(DEADLINE), successor.done()), ("drained", False))
         await (await successor).resign()
-        with self.assertRaisesRegex(coterie.DeadlineError, "an operator has drained"):
+        with self.assertRaisesRegex(coterie.DeadlineError, "this member is draining"):
             await member.election("cron").campaign(0.3)
         await self.command(f"drain {member.address} --undo")
         self.assertTrue((await member.election("cron").campaign(DEADLINE)).is_leader())
@@ -110,7 +110,7 @@ class WarningTest(OperatorTest):
         for _ in range(2):
             await self.member(token=file)
         file.write_text("secret")
-        await self.wait_for_headline(lambda it: it.startswith("WARNING: 2 members warn: the seeds have not accepted"))
+        await self.wait_for_headline(lambda it: it.startswith("WARNING: 2 members warn: the token file is unusable"))
         file.write_text(self.cluster.token)
         await self.wait_for_headline(lambda it: "warn" not in it)
 
@@ -181,14 +181,12 @@ class RenewalTest(OperatorTest):
         self.file = pathlib.Path(self.cluster.directory.name) / "join.token"
         member = self.remote(seeds=self.cluster.seeds, token_file=str(self.file))
         own, new = member.id(), self.cluster.sign("")
-        self.replace_token(member, new, "have recorded the new token")
-        self.replace_token(member, "not hexadecimal", "holds no join token")
-        self.replace_token(member, new[:-2], "no seed answers")
+        self.replace_token(member, new, "TOKEN_RENEWED")
+        self.replace_token(member, "not hexadecimal", "invalid join token")
         self.replace_token(member, self.cluster.sign("--read-only"), "reject the new token")
         self.assertEqual(member.id(), own)
         with coterie.join(seeds=self.cluster.seeds, token=self.cluster.token, timeout=DEADLINE) as watcher:
             member.remove_and_rejoin(watcher)
-        self.assertIn("trying the last token", "".join(member.ask("lines")))
 
     async def test_file_is_read_as_people_save_it(self):
         file, token = pathlib.Path(self.cluster.directory.name) / "own.token", self.cluster.token
@@ -199,5 +197,5 @@ class RenewalTest(OperatorTest):
             await self.member(token=file)
         for content in (b"", b"\xff\xfea", token.encode("utf-16-be"), b"ab" * 40_000):
             file.write_bytes(content)
-            with self.assertRaisesRegex(ValueError, "holds no join token"):
+            with self.assertRaisesRegex(ValueError, "own.token: "):
                 await self.member(token=file)

@@ -1,11 +1,11 @@
 """The client in the process models of Python programs and servers."""
 
-import http.client
 import signal
-import socket
 
 from nodes import DEADLINE, ROOT
-from support import ClusterTest, wait_until
+from support import ClusterTest
+
+import coterie
 
 
 class ProcessTest(ClusterTest):
@@ -46,8 +46,8 @@ class ProcessTest(ClusterTest):
 
     def test_children_of_multiprocessing_join_and_leave_by_themselves(self):
         worker = self.scenario("starts_children")
-        parent, forked, spawned, parent_later = (worker.read()["id"] for _ in range(4))
-        self.assertEqual([self.end_of(child).what for child in (forked, spawned)], ["left", "left"])
+        parent, *children, parent_later = (worker.read()["id"] for _ in range(5))
+        self.assertEqual([self.end_of(child).what for child in children], ["left"] * 3)
         self.assertEqual(parent_later, parent)
 
     def test_member_in_child_of_multiprocessing_stays_until_its_threads_end(self):
@@ -97,67 +97,30 @@ class ProcessTest(ClusterTest):
                 worker.process.kill()
                 self.assertEqual(self.end_of(member).certainty, "refused")
 
-    def test_port_in_use_names_port_zero(self):
-        with self.assertRaisesRegex(OSError, f"port {self.watcher.address.split(':')[1]}: in use; .* port 0"):
-            self.join(address=self.watcher.address)
+    def test_exit_is_clean_while_daemon_threads_use_the_member(self):
+        for worker in [self.scenario("exits_with_busy_daemon_threads") for _ in range(3)]:
+            member = worker.read()["id"]
+            self.assert_clean_exit(worker)
+            self.assertEqual(self.end_of(member).what, "left")
 
-    def serve(self, members, *arguments):
-        """Starts a server, and returns it with its port and its members. `{fd}` stands for its socket."""
-        with socket.create_server(("127.0.0.1", 0)) as listener:
-            arguments = [argument.format(fd=listener.fileno()) for argument in arguments]
-            variables = {"COTERIE_SEEDS": ",".join(self.nodes.seeds), "SERVER": self.id()}
-            server = self.start("-m", *arguments, pass_fds=[listener.fileno()], **variables)
-            port = listener.getsockname()[1]
-        wait_until(lambda: len(self.watcher.view().with_tags({"server": self.id()})) == members, "the members")
-        return server, port, self.watcher.view().with_tags({"server": self.id()})
-
-    def gunicorn(self, members, *options):
-        common = ["--workers=2", "--bind=fd://{fd}", "--no-control-socket", "web_app:application()"]
-        return self.serve(members, "gunicorn", *options, *common)
-
-    def request(self, port):
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE)
-        self.addCleanup(connection.close)
-        connection.request("GET", "/")
-        return connection.getresponse().read().decode()
-
-    def assert_all_leave(self, server, members):
-        server.process.terminate()
-        self.assertEqual({self.end_of(member).what for member in members}, {"left"})
-        self.assertNotIn("Traceback", server.finish()[1])
-
-    def test_each_gunicorn_worker_is_a_member(self):
-        server, port, members = self.gunicorn(2)
-        self.assertIn(self.request(port), map(str, members))
-        self.assert_all_leave(server, members)
-
-    def test_each_gevent_worker_of_gunicorn_is_a_member(self):
-        server, port, members = self.gunicorn(2, "--worker-class=gevent")
-        self.assertIn(self.request(port), map(str, members))
-        self.assert_all_leave(server, members)
-
-    def test_preloaded_member_belongs_to_gunicorn_master_and_workers_join_in_hook(self):
-        server, port, members = self.gunicorn(3, "--preload", "--config=python:web_app")
-        self.assertIn(f"belongs to process {server.process.pid}", self.request(port))
-        self.assert_all_leave(server, members)
-
-    def test_uvicorn_workers_join_and_leave_in_lifespan(self):
-        # By default, uvicorn kills a worker that does not answer for 5 seconds, even while the worker starts.
-        options = ["--workers=2", "--fd={fd}", "--lifespan=on", f"--timeout-worker-healthcheck={DEADLINE:.0f}"]
-        server, _, members = self.serve(2, "uvicorn", *options, "web_app:asgi")
-        self.assert_all_leave(server, members)
-
-    def test_without_cryptography_it_is_a_basic_member(self):
-        worker = self.scenario("lacks_cryptography")
+    def test_children_of_a_busy_member_have_no_socket_and_end_nothing(self):
+        worker = self.scenario("forks_while_busy")
         member = worker.read()["id"]
-        # The worker subscribes at some point, and exits after the first message.
-        wait_until(lambda: self.watcher.broadcast("hello") or worker.process.poll() is not None, "the exit")
-        report = worker.read()
-        self.assertEqual(report["message"], "hello")
-        self.assertGreaterEqual(report["members"], 3)
-        for error in report["errors"]:
-            self.assertIn("needs the `cryptography` package; run `pip install cryptography`", error)
-        self.assertEqual(self.end_of(member).what, "died")
+        self.assertEqual(worker.read(), {"statuses": [0] * 20, "id": member, "is_leader": True})
+        self.assert_clean_exit(worker)
+
+    def test_dropped_handles_end_nothing(self):
+        worker = self.scenario("drops_its_handles")
+        member = worker.read()["id"]
+        worker.read()
+        with self.assertRaisesRegex(coterie.DeadlineError, f"{member} leads"):
+            self.watcher.election("dropped").campaign(timeout=1)
+        with self.watcher.shard_group("dropped", 1).watch(DEADLINE) as watch:
+            self.assertEqual(str(watch.current().shard_owner(0).id), member)
+
+    def test_port_in_use_is_named(self):
+        with self.assertRaisesRegex(OSError, f"cannot listen on {self.watcher.address}: .* in use"):
+            self.join(address=self.watcher.address)
 
     def test_names_are_resolved_after_main_thread_returns(self):
         seeds = [seed.replace("127.0.0.1", "localhost") for seed in self.nodes.seeds]

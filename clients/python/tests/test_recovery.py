@@ -32,7 +32,7 @@ class RecoveryTest(FaultTest):
         nodes.kill(added)
         shutil.rmtree(directory)
         older.rename(directory)
-        with self.assertLogs("coterie", "WARNING"):
+        with self.assert_warns("CLUSTER_CHANGED"):
             nodes.restart(added, "--force-new-cluster", cluster[:4])
             await until(lambda: member.view().cluster != cluster, "the view of the recovered cluster")
         await member.set_tags({"role": "recovered"}, DEADLINE)
@@ -44,12 +44,13 @@ class RecoveryTest(FaultTest):
         server.ask('member.register(coterie.ServiceInstance("web", 80))')
         await until(lambda: client.catalog().available_endpoints("web"), "the service")
         before, cluster = client.catalog(), client.view().cluster
-        with self.assertLogs("coterie", "WARNING"):
+        with self.assert_warns("CLUSTER_CHANGED"):
             await asyncio.to_thread(nodes.ask, "backup", "save", "cluster.backup")
             await asyncio.to_thread(nodes.restore, nodes.running[0])
             server.process.send_signal(signal.SIGSTOP)
             nodes.restart(nodes.running[0])
             await until(lambda: client.view().cluster != cluster, "the view of the restored cluster")
+            await until(lambda: client.id() in client.view(), "the rejoin")
             self.assertEqual((len(client.view()), client.catalog(), client.catalog().epoch), (1, before, before.epoch))
             server.process.send_signal(signal.SIGCONT)
             await until(lambda: client.catalog() != before, "the catalog of the restored cluster")

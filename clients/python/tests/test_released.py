@@ -14,10 +14,9 @@ from support import first
 
 import coterie
 
-# The options that the program of each release needs at the seeds.
+# The options that the program of each release needs at the seeds. That of 5f91e979 uses the superseded calls.
 SEED_OPTIONS = {
     "ca2e877": (),
-    "5f91e979": ("--lease", "10s"),
     "fcc609fa": ("--lease", "10s"),
     "f8074e71": (),
     "e5bb60ff": (),

@@ -56,7 +56,7 @@ class OutageTest(FaultTest):
             self.assertEqual((shard.is_owner(), watch.current().shard_owner(0).token), (True, shard.token))
 
             await asyncio.to_thread(nodes.restore, seed)
-            with self.assertLogs("coterie", "WARNING"):
+            with self.assert_warns("CLUSTER_CHANGED"):
                 # The long failure timeout makes the seed's rejoin period outlast the test.
                 nodes.restart(seed, "--http", str(seed_port), "--failure-timeout", "20s")
                 self.assertEqual(await shard.lost(DEADLINE), "cluster_changed")

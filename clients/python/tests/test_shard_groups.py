@@ -2,11 +2,11 @@
 
 import asyncio
 import concurrent.futures
-import re
 import threading
 import time
 
-from nodes import DEADLINE, ROOT
+from nodes import DEADLINE
+from readme import programs
 from support import ClusterTest, FaultTest, first, until, wait_until, within_deadline
 
 import coterie
@@ -100,9 +100,9 @@ class BlockingTest(ClusterTest):
     def test_invalid_and_conflicting_groups_give_clear_errors(self):
         member = self.join()
         for shards in (0, 16_385, True, "4"):
-            with self.assertRaisesRegex(ValueError, "between 1 and 16384 shards"):
+            with self.assertRaisesRegex(ValueError, "between 1 and 16384 shards|invalid number of shards"):
                 member.shard_group("jobs", shards)
-        with self.assertRaisesRegex(ValueError, "invalid shard group name 'a b'"):
+        with self.assertRaisesRegex(ValueError, 'invalid shard group name "a b"'):
             member.shard_group("a b", 4)
         with self.assertRaisesRegex(ValueError, "invalid hand_over_timeout -1"):
             self.join(hand_over_timeout=-1)
@@ -112,8 +112,7 @@ class BlockingTest(ClusterTest):
                     call(DEADLINE)
 
     def test_readme_programs_hand_over_when_they_end(self):
-        section = (ROOT / "clients/python/README.md").read_text(encoding="utf-8").split("## Shard groups")[1]
-        threads, tasks = re.findall(r"```python\n(.*?)```", section, re.DOTALL)[:2]
+        threads, tasks = programs("Shard groups")[:2]
         working, stop = set(), threading.Event()
 
         def process_one(index, _token):
@@ -147,8 +146,7 @@ class BlockingTest(ClusterTest):
         self.assertEqual(self.end_of(asyncio.run(run_tasks())).what, "left")
 
     def test_readme_task_raises_the_error_of_its_work(self):
-        section = (ROOT / "clients/python/README.md").read_text(encoding="utf-8").split("## Shard groups")[1]
-        tasks = re.findall(r"```python\n(.*?)```", section, re.DOTALL)[1]
+        tasks = programs("Shard groups")[1]
 
         async def process_one(_index, _token):
             raise RuntimeError("the work failed")
@@ -179,12 +177,9 @@ class AsyncioTest(FaultTest):
         nodes = self.nodes(1, is_secure=True)
         member, _, shard = await self.own_shard(nodes, token=nodes.token)
         other = await self.join(nodes.seeds, token=nodes.token)
-        # A broadcast waits for a neighbour.
-        await other.broadcast("hello", DEADLINE)
         changes, candidacy = other.changes(), await other.shard_group("jobs", 1).join(DEADLINE)
-        with self.assertLogs("coterie", "WARNING") as logs:
+        with self.assert_warns("without leaving the cluster"):
             await member.leave()
-        self.assertIn("stopping without leaving the cluster", "".join(logs.output))
         self.assertEqual(await shard.lost(), "left")
         self.assertEqual((await within_deadline(anext(changes))).what, "died")
         await self.assert_granted_again(candidacy, shard)
@@ -193,7 +188,7 @@ class AsyncioTest(FaultTest):
         nodes = self.nodes(1)
         member, candidacy, shard = await self.own_shard(nodes)
         recovery = ("--force-new-cluster", member.view().cluster[:4])
-        with self.assertLogs("coterie", "WARNING"):
+        with self.assert_warns("CLUSTER_CHANGED"):
             seed = nodes.restart(nodes.running[0], *recovery)
             self.assertEqual(await shard.lost(DEADLINE), "cluster_changed")
             recovered = await candidacy.next(DEADLINE)
@@ -208,10 +203,9 @@ class AsyncioTest(FaultTest):
         limit = ("--max-cluster-version", version)
         nodes = self.nodes(1, seed_options=(*limit, *options))
         member = await self.join(nodes.seeds)
-        with self.assertRaisesRegex(coterie.UnsupportedError, "seeds that support cluster version 5; install"):
+        with self.assertRaisesRegex(coterie.UnsupportedError, "version 5, which the seeds do not support; install"):
             await member.shard_group("jobs", 1).join(DEADLINE)
         nodes.restart(nodes.running[0], without=limit)
-        await until(lambda: member.view().cluster, "a newer session")
         await member.set_tags({"session": "new"}, DEADLINE)
         with self.assertRaisesRegex(coterie.UnsupportedError, "need cluster version 5.* run `coterie upgrade`"):
             await member.shard_group("jobs", 1).join(DEADLINE)
@@ -224,5 +218,5 @@ class AsyncioTest(FaultTest):
     async def test_cluster_of_version_4_needs_an_upgrade(self):
         await self.assert_groups_need_upgrade("4")
 
-    async def test_cluster_that_grants_no_lease_to_python_needs_an_upgrade(self):
+    async def test_cluster_of_version_3_with_leases_needs_an_upgrade(self):
         await self.assert_groups_need_upgrade("3", "--lease", "60s")

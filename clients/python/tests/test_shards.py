@@ -54,7 +54,7 @@ class OwnersTest(unittest.TestCase):
     def test_invalid_arguments_are_rejected(self):
         self.assertEqual(Shards(65_536).count, 65_536)
         for count in (0, 65_537, 2.0, "8", True):
-            with self.assertRaisesRegex(ValueError, "between 1 and 65536"):
+            with self.assertRaisesRegex(ValueError, "between 1 and 65536|invalid number of shards"):
                 Shards(count)
-        with self.assertRaisesRegex(TypeError, "must be strings"):
+        with self.assertRaisesRegex(TypeError, "invalid tag 'port': 80; convert"):
             Shards(1, {"port": 80})

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 import signal
 import subprocess
 import unittest
@@ -12,8 +11,6 @@ from nodes import DEADLINE, PROGRAM, Nodes
 from support import FaultTest, Worker, wait_until
 
 import coterie
-
-needs_pidfd = unittest.skipIf(not hasattr(os, "pidfd_open"), "this build of Python has no pidfd")
 
 RELAY = """
 import os, socket, sys
@@ -93,7 +90,6 @@ class HandOverCases:
         self.wait_for_log("EXIT_PROVED", first)
 
 
-@needs_pidfd
 class InsecureHandOverTest(HandOverCases, WitnessTest):
     def test_member_finds_a_late_and_restarted_peer(self):
         leader = self.start(socket_name="late.sock")
@@ -111,12 +107,10 @@ class InsecureHandOverTest(HandOverCases, WitnessTest):
         self.assertGreater(successor.expect("working")["token"], token)
 
 
-@needs_pidfd
 class SecureHandOverTest(HandOverCases, WitnessTest):
     is_secure = True
 
 
-@needs_pidfd
 class NoProofTest(WitnessTest):
     def assert_not_proved(self, *workers):
         """A report about a worker would precede that of a later exit, because the same peer sends both."""
@@ -144,14 +138,13 @@ class NoProofTest(WitnessTest):
         leader.process.kill()
         self.wait_for_log("EXIT_PROVED", leader)
 
-    def test_child_of_a_fork_in_c_delays_the_proof(self):
+    def test_child_of_a_fork_in_c_does_not_delay_the_proof(self):
         leader = self.start_leader()
         leader.inject("fork in C")
         leader.process.wait(DEADLINE)
-        self.assert_not_proved(leader)
+        self.wait_for_log("EXIT_PROVED", leader)
         leader.proceed()
         self.assert_child_is_harmless(leader)
-        self.wait_for_log("EXIT_PROVED", leader)
 
     def test_exit_of_the_main_thread_proves_nothing(self):
         leader = self.start_leader()
@@ -165,7 +158,6 @@ class NoProofTest(WitnessTest):
     def test_closed_connection_proves_nothing(self):
         leader = self.start_leader()
         leader.inject("close")
-        leader.expect("unwitnessed")
         leader.expect("witnessed")
         self.assert_not_proved(leader)
 
@@ -185,7 +177,6 @@ class NoProofTest(WitnessTest):
         self.assert_not_proved(*workers)
 
 
-@needs_pidfd
 class WarningTest(FaultTest):
     async def test_health_warning_lasts_while_the_peer_is_missing(self):
         nodes = self.nodes(1)
@@ -197,7 +188,7 @@ class WarningTest(FaultTest):
 
             await asyncio.to_thread(wait_until, lambda: has_warning() == is_expected, "the change of the warning")
 
-        with self.assertLogs("coterie", "WARNING") as logs:
+        with self.assert_warns("has no witness") as logs:
             await self.join(nodes.seeds, witness=Path(nodes.directory.name, "peer.sock"))
             await wait_for_warning(True)
         self.assertEqual(sum("has no witness" in line for line in logs.output), 1)

@@ -1,7 +1,9 @@
-"""Web applications that the tests run in gunicorn and uvicorn. This file is also gunicorn's configuration."""
+"""Web applications that the tests run in gunicorn, uWSGI and uvicorn. This file is also gunicorn's configuration."""
 
 import contextlib
 import os
+import uuid
+from pathlib import Path
 
 import coterie
 import coterie.aio
@@ -10,9 +12,20 @@ SEEDS = os.environ["COTERIE_SEEDS"]
 
 
 
+def join():
+    member = coterie.join(seeds=SEEDS, timeout=30, tags={"server": os.environ["SERVER"]})
+    report_join()
+    return member
+
+
+def report_join():
+    """The cluster lists a member before its calls return, so the test waits for these files too."""
+    Path(os.environ["JOINED"], uuid.uuid4().hex).touch()
+
+
 def application():
     """Joins when the application is loaded: in each worker, or in the master with `--preload`."""
-    member = coterie.join(seeds=SEEDS, timeout=30, tags={"server": os.environ["SERVER"]})
+    member = join()
 
     def respond(_environment, start_response):
         try:
@@ -25,8 +38,17 @@ def application():
     return respond
 
 
+def application_with_hook():
+    """Joins in each worker of uWSGI, in the hook that `uwsgidecorators.postfork` sets."""
+    import uwsgi
+
+    loaded = []
+    uwsgi.post_fork_hook = lambda: loaded.append(application())
+    return lambda *request: loaded[0](*request)
+
+
 def post_worker_init(worker):
-    worker.member = coterie.join(seeds=SEEDS, timeout=30, tags={"server": os.environ["SERVER"]})
+    worker.member = join()
 
 
 async def asgi(scope, receive, send):
@@ -36,5 +58,6 @@ async def asgi(scope, receive, send):
         await stack.enter_async_context(member)
         await member.set_tags({"server": os.environ["SERVER"]})
         await send({"type": "lifespan.startup.complete"})
+        report_join()
         await receive()
     await send({"type": "lifespan.shutdown.complete"})

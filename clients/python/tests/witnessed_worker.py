@@ -74,8 +74,10 @@ def inject(fault, member, leadership):
 def main(settings):
     logging.getLogger("coterie").addHandler(Events())
     logging.getLogger("coterie").setLevel(logging.INFO)
+    # Some builds of Python lack this function.
+    vars(os).pop("pidfd_open", None)
     kind, name = settings.pop("kind"), settings.pop("name")
-    member = coterie.join(**settings, leases=True, fast_detection=True)
+    member = coterie.join(**settings)
     say("joined", address=member.address)
     if kind == "shards":
         for shard in member.shard_group(name, 2).join():

@@ -6,7 +6,9 @@ Each one prints lines of JSON, and reads a line from its standard input where it
 import asyncio
 import contextlib
 import ctypes
+import gc
 import json
+import logging
 import multiprocessing
 import os
 import signal
@@ -49,12 +51,6 @@ def wait():
     sys.stdin.readline()
 
 
-def hold_gil():
-    """Waits for the test inside a C function. `PyDLL` calls it without releasing the GIL."""
-    report(holding=True)
-    ctypes.PyDLL(None).read(0, ctypes.create_string_buffer(1), 1)
-
-
 def returns():
     join()
     wait()
@@ -74,8 +70,6 @@ def handles_sigterm():
 def iterates():
     # The test may have been started with SIGINT ignored, which a child inherits.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    # The signal can arrive between the creation of a coroutine and its submission to the event loop.
-    warnings.filterwarnings("ignore", "coroutine .* was never awaited")
     with join() as member:
         list(member.changes())
 
@@ -109,7 +103,7 @@ def multiprocessing_child(results):
 
 def starts_children():
     member = join()
-    for method in ("fork", "spawn"):
+    for method in ("fork", "spawn", "forkserver"):
         context = multiprocessing.get_context(method)
         results = context.Queue()
         child = context.Process(target=multiprocessing_child, args=(results,))
@@ -147,20 +141,17 @@ def calls_of(member, election, leadership, read):
     iterators = [member.changes(), member.messages(), member.catalog_changes(), election.watch(), shards]
     calls = {f"iterator {index}": lambda it=it: read(it) for index, it in enumerate(iterators)}
     arguments = {
-        "advertise": ("web", 80),
         "broadcast": ("hello",),
         "deregister": ("web",),
         "election": ("other",),
         "register": (coterie.ServiceInstance("web", 80),),
         "renew": (0,),
         "set_draining": (True,),
-        "set_healthy": ("web", True),
         "set_instance_draining": ("web", True),
         "set_instance_health": ("web", "healthy"),
         "set_tags": ({},),
         "shards": (coterie.Shards(4),),
         "shard_group": ("jobs", 4),
-        "withdraw": ("web",),
     }
     for target in (member, election, leadership, shards):
         for name in dir(target):
@@ -281,56 +272,72 @@ def asyncio_crashes_after_fork():
     run(main())
 
 
-def pauses():
-    pause(join())
+def keep_busy(member):
+    """Starts daemon threads that wait in the package, or enter and leave it all the time."""
+    election, other = member.election(f"busy-{os.getpid()}"), coterie.join(seeds=SEEDS, timeout=30)
+
+    def repeat(step):
+        with contextlib.suppress(coterie.LeftError):
+            while True:
+                step()
+
+    for step in (
+        lambda: (list(member.changes(updates=True)), member.set_tags({})),
+        lambda: (list(other.messages()), other.set_tags({})),
+        lambda: (member.broadcast("busy"), time.sleep(0.001)),
+        lambda: election.campaign().resign(),
+    ):
+        threading.Thread(target=repeat, args=(step,), daemon=True).start()
 
 
-def pauses_with_fast_detection():
-    pause(join(fast_detection=True))
+def exits_with_busy_daemon_threads():
+    logging.basicConfig(filename=os.devnull, level=logging.DEBUG)
+    keep_busy(member := join())
+    next(it for it in member.election(f"busy-{os.getpid()}").watch() if it)
 
 
-def pauses_with_tolerance():
-    member = join(fast_detection=True, pause_tolerance=60)
-    member.register(coterie.ServiceInstance("tolerant", 80))
-    pause(member)
+def sockets():
+    """Returns the number of this process's TCP sockets."""
+    count = 0
+    for descriptor in map(int, os.listdir("/proc/self/fd")):
+        with contextlib.suppress(OSError), socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM) as copy:
+            kind = [copy.getsockopt(socket.SOL_SOCKET, option) for option in (socket.SO_DOMAIN, socket.SO_TYPE)]
+            count += kind == [socket.AF_INET, socket.SOCK_STREAM]
+    return count
 
 
-def pause(member):
+def forks_while_busy():
+    """Each child drops what it has inherited. Some then join, and all run the exit handlers."""
+    warnings.filterwarnings("ignore", ".* use of fork.* may lead to deadlocks")
+    logging.basicConfig(filename=os.devnull, level=logging.DEBUG)
+    keep_busy(member := join())
+    leadership = member.election(f"forks-{os.getpid()}").campaign()
+    statuses = []
+    for number in range(20):
+        if (child := os.fork()) == 0:
+            del member, leadership
+            gc.collect()
+            inherited = sockets()
+            if number % 5 == 0:
+                coterie.join(seeds=SEEDS, timeout=30)
+            sys.exit(inherited)
+        statuses.append(os.waitpid(child, 0)[1])
+    member.set_tags({"children": "done"})
+    report(statuses=statuses, id=str(member.id()), is_leader=leadership.is_leader())
+
+
+def drops_its_handles():
+    def start():
+        member = join()
+        member.election("dropped").campaign()
+        member.shard_group("dropped", 1).join().next()
+
+    start()
+    gc.collect()
+    report(has_dropped=True)
     wait()
-    hold_gil()
-    member.set_tags({"pause": "over"}, timeout=30)
-    report(id=str(member.id()))
-    wait()
-
-
-def leads_and_pauses():
-    member = join(leases=True, tags={"role": "paused"})
-    member.register(coterie.ServiceInstance("paused", 80))
-    leadership = member.election("paused").campaign()
-    report(token=leadership.token, is_active=member.is_active(), is_leader=leadership.is_leader())
-    wait()
-    # The member's thread cannot run between the C call and these checks.
-    sys.setswitchinterval(60)
-    hold_gil()
-    is_active, is_leader = member.is_active(), leadership.is_leader()
-    sys.setswitchinterval(0.005)
-    report(is_active=is_active, is_leader=is_leader, reason=leadership.lost())
-    again = member.election("paused").campaign()
-    report(id=str(again.id), token=again.token, is_active=member.is_active(), is_leader=leadership.is_leader())
-    wait()
-
-
-def lacks_cryptography():
-    sys.modules["cryptography"] = None
-    member = join()
-    errors = []
-    calls = [lambda: member.set_tags({}), member.is_active, member.catalog, lambda: member.election("jobs")]
-    for call in [*calls, lambda: member.shards(coterie.Shards(4)), lambda: join(tags={"role": "worker"})]:
-        try:
-            errors.append(repr(call()))
-        except coterie.UnsupportedError as error:
-            errors.append(str(error))
-    report(errors=errors, members=len(member.view()), message=next(member.messages()).content)
+    # The exit would wait for the shard's release.
+    os._exit(0)
 
 
 if __name__ == "__main__":
