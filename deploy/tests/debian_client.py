@@ -53,7 +53,7 @@ def run_member(address: str) -> None:
                 has_witness.set()
 
     logging.basicConfig(level=logging.DEBUG, handlers=[Handler()])
-    member = coterie.join(address, seeds=HERE / "seeds.csv", token=HERE / "client.token", leases=True, witness=SOCKET)
+    member = coterie.join(address, seeds=HERE / "seeds.csv", token=HERE / "client.token", witness=SOCKET)
     has_witness.wait()
     print("waiting")
     with member.election("members").campaign() as leadership:

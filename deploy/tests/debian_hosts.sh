@@ -6,8 +6,7 @@
 
 # A program that was linked on Ubuntu 24.04 needs glibc 2.39, which Debian 12 lacks.
 SUITE=trixie
-# debootstrap cannot resolve the virtual package through which python3-cryptography needs python3-cffi-backend.
-BASE_PACKAGES=bind9-dnsutils,curl,systemd,systemd-sysv,dbus,logrotate,openssh-server,openssh-client,python3-cryptography,python3-cffi-backend
+BASE_PACKAGES=bind9-dnsutils,curl,systemd,systemd-sysv,dbus,logrotate,openssh-server,openssh-client,python3
 BASE=target/debian-$SUITE-$(cksum <<<$BASE_PACKAGES | cut -d' ' -f1)
 DEADLINE_SECONDS=120
 

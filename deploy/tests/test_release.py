@@ -35,7 +35,7 @@ PYTHON_MEMBER = f"""
 import socket, coterie
 from pathlib import Path
 address = socket.gethostbyname(socket.gethostname()) + ":{PEER_PORT}"
-with coterie.join(address, seeds=Path("seeds.csv"), token=Path("join.token")) as member:
+with coterie.join(address, seeds=Path("seeds.csv"), token=Path("join.token"), network="wan") as member:
     changes = member.changes()
     print("joined with", coterie.__file__)
     for change in changes:

@@ -5,7 +5,6 @@ The exit status is 1 if a trial has a miss or could not be carried out.
 """
 
 import argparse
-import importlib.util
 import os
 import random
 import signal
@@ -19,7 +18,7 @@ from pathlib import Path
 from . import control_groups
 from .faults import KINDS, Fault, draw, draw_pair, format_draw
 from .hosts import TrialError
-from .isolation import run_trial
+from .isolation import PYTHON_PACKAGE, run_trial
 from .record import Record
 from .report import describe
 from .trial import RECORD_FILE, Settings
@@ -65,8 +64,10 @@ def draw_trials(options: argparse.Namespace) -> list[list[Fault]]:
 def check_options(options: argparse.Namespace) -> None:
     if not options.program or not os.access(options.program, os.X_OK):
         raise ValueError("give the path of the coterie program")
-    if os.geteuid() != 0 or not importlib.util.find_spec("cryptography"):
-        raise ValueError("run as root, with a Python that has the package cryptography")
+    if os.geteuid() != 0:
+        raise ValueError("run as root")
+    if not any(PYTHON_PACKAGE.glob("coterie/_native*.so")):
+        raise ValueError("build the Python package with `maturin develop -m clients/python/Cargo.toml`")
     if options.jobs < 1:
         raise ValueError(f"--jobs is {options.jobs}; give at least 1")
     for directory in (options.output, options.incidents):

@@ -11,6 +11,7 @@ from .hosts import TrialError
 from .trial import Settings
 
 TESTING = Path(__file__).resolve().parents[1]
+PYTHON_PACKAGE = TESTING.parent / "clients/python"
 # If this process dies, the kernel kills `unshare`, then the trial, and with it every process of its PID namespace.
 ISOLATE = ["setpriv", "--pdeathsig=KILL", "unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
 # Longer than all the waits of a trial together.
@@ -21,7 +22,7 @@ def run_trial(settings: Settings, directory: Path) -> None:
     directory.mkdir(parents=True)
     # The nodes would read the caller's COTERIE_* variables as options.
     environment = {key: value for key, value in os.environ.items() if not key.startswith("COTERIE_")}
-    environment["PYTHONPATH"] = f"{TESTING}:{TESTING.parent / 'clients/python'}"
+    environment["PYTHONPATH"] = f"{TESTING}:{PYTHON_PACKAGE}"
     command = [*ISOLATE, sys.executable, "-m", "judge.trial", json.dumps(asdict(settings))]
     log = directory / "trial.log"
     try:

@@ -65,7 +65,6 @@ def main(host: str) -> None:
         seeds=Path("../config.csv"),
         token=Path("join.token"),
         tags={"name": f"{host}-app"},
-        leases=True,
         witness="peer.sock",
     ) as member:
         for task in (lead, own_shards):

@@ -35,7 +35,7 @@ def write(store: int, token: int, suffix: str = "") -> None:
 
 def join() -> coterie.Member:
     token = Path(os.environ["COTERIE_TOKEN_FILE"])
-    return coterie.join(seeds=Path("config.csv"), token=token, leases=True, witness=os.environ["PEER_SOCKET"])
+    return coterie.join(seeds=Path("config.csv"), token=token, witness=os.environ["PEER_SOCKET"])
 
 
 def lead(store: int, election: str) -> None:

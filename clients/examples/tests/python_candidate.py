@@ -34,7 +34,7 @@ def own(shard, store):
 
 
 def main(kind, seed_list, *stores):
-    with coterie.join(seeds=Path(seed_list), fast_detection=True) as member:
+    with coterie.join(seeds=Path(seed_list)) as member:
         if kind == "leader":
             lead(member, stores[0])
         for shard in member.shard_group("writers", len(stores)).join():

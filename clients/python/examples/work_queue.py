@@ -180,7 +180,7 @@ def work(store: Store, seeds: Path, address: str) -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     with (
         contextlib.suppress(KeyboardInterrupt),
-        coterie.join(address, seeds=seeds, timeout=30, tags=SHARDS.tags, fast_detection=True) as member,
+        coterie.join(address, seeds=seeds, timeout=30, tags=SHARDS.tags) as member,
     ):
         log.info("joined as %s", member.id())
         Worker(member, store, handle).run()

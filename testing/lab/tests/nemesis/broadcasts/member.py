@@ -83,7 +83,7 @@ def run_member(address, seed_list):
 
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
     token = Path("join.token").read_text().strip() if Path("join.token").exists() else None
-    with coterie.join(address, seeds=Path(seed_list), token=token, fast_detection=True) as member:
+    with coterie.join(address, seeds=Path(seed_list), token=token) as member:
         threading.Thread(target=receive, args=(member.messages(binary=True),), daemon=True).start()
         send_until_terminated(broadcast)
 

@@ -1,6 +1,6 @@
 """The Python programs of the mixed cluster. Each appends what it sees to the file REPORT, as lines of JSON.
 
-    member.py member REPORT ADDRESS SEED_LIST DESIRED    a member that campaigns and advertises a service
+    member.py member REPORT ADDRESS SEED_LIST DESIRED    a member that campaigns and registers a service
     member.py command REPORT                             the command of `coterie lead`
 """
 
@@ -40,9 +40,13 @@ def members_of(view):
 
 def services_of(catalog):
     return {
-        f"{name} {it.member}": {"port": it.port, "healthy": it.is_healthy, "draining": it.is_draining}
-        for name in catalog.names()
-        for it in catalog.instances(name)
+        f"{name} {it.member}": {
+            "port": it.instance.port,
+            "healthy": it.instance.health != "unhealthy",
+            "draining": it.is_member_draining,
+        }
+        for name in catalog.endpoint_names()
+        for it in catalog.endpoints(name)
     }
 
 
@@ -72,9 +76,13 @@ def follow_desired_state(member, path):
     """Requests each change once, because the client must repeat it across outages and rejoins."""
     import coterie
 
+    def register(is_healthy):
+        instance = coterie.ServiceInstance("web", 8000, health="healthy" if is_healthy else "unhealthy")
+        member.register(instance, timeout=POLL_INTERVAL)
+
     requests = {
         "turn": lambda turn: member.set_tags({"turn": str(turn)}, timeout=POLL_INTERVAL),
-        "healthy": lambda healthy: member.advertise("web", 8000, healthy=healthy, timeout=POLL_INTERVAL),
+        "healthy": register,
         "draining": lambda draining: member.set_draining(draining, timeout=POLL_INTERVAL),
     }
     requested = {}
@@ -96,7 +104,7 @@ def run_member(address, seed_list, desired):
 
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    with coterie.join(address, seeds=Path(seed_list), leases=True) as member:
+    with coterie.join(address, seeds=Path(seed_list), failure_timeout=2) as member:
         for task in [(report_views,), (report_catalogs,), (report_state,), (follow_desired_state, Path(desired))]:
             threading.Thread(target=run_until_left, args=task, daemon=True).start()
         while True:

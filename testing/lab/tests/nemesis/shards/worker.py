@@ -63,7 +63,7 @@ def run_threads():
             time.sleep(ORDER_INTERVAL)
         return current
 
-    with coterie.join(address, seeds=Path(seed_list), tags={"name": name}, fast_detection=True) as member:
+    with coterie.join(address, seeds=Path(seed_list), tags={"name": name}) as member:
         while True:
             joined_at = now()
             candidacy = member.shard_group("jobs", int(shard_count)).join()
