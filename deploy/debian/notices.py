@@ -2,6 +2,7 @@
 """Writes deploy/debian/copyright, with the notices of the libraries that the programs contain on Linux.
 
 The Debian package and the container image both include that file. With --check, fails if it is out of date.
+With --python, prints the notices of the libraries in the Python package's wheel instead.
 """
 
 import argparse
@@ -10,12 +11,13 @@ import re
 import subprocess
 import sys
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 OUTPUT = ROOT / "deploy/debian/copyright"
 PACKAGES = ["coterie-cli", "coterie-peer", "coterie-seed"]
+PYTHON_MANIFEST = "--manifest-path=clients/python/Cargo.toml"
 TARGETS = ["aarch64-unknown-linux-gnu", "x86_64-unknown-linux-gnu"]
 NOTICE_FILE = re.compile(r"(?i)(licen[cs]e|copying|copyright|notice)([-._].*)?")
 # If a crate offers the MIT licence as one choice, these files are the other choices.
@@ -53,21 +55,32 @@ License: Expat
 {expat}
 """
 
+PYTHON_NOTICES = """\
+The native module contains the libraries below, and Rust's standard library,
+which is Copyright The Rust Project Contributors and licensed under Expat or
+Apache-2.0. [Apache-2.0] stands for the text in LICENSE-APACHE, and [Expat] for
+the text at the end of this file.
+ .
+{notices}
+ .
+ == Expat
+{expat}
+"""
+
 
 def cargo(*arguments: str) -> str:
     return subprocess.check_output(["cargo", *arguments, "--locked"], cwd=ROOT, text=True)
 
 
-def libraries() -> Iterator[tuple[str, str]]:
+def libraries(packages: list[str], *manifest: str) -> Iterator[tuple[str, str]]:
     """Yields the name and the notice of each library. Macros and build scripts are not part of a program."""
-    selection = [f"--package={package}" for package in PACKAGES] + [f"--target={target}" for target in TARGETS]
-    tree = cargo("tree", *selection, "--edges=normal,no-proc-macro", "--prefix=none")
+    selection = [f"--package={package}" for package in packages] + [f"--target={target}" for target in TARGETS]
+    tree = cargo("tree", *manifest, *selection, "--edges=normal,no-proc-macro", "--prefix=none")
     linked = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
-    metadata = cargo("metadata", "--format-version=1", *(f"--filter-platform={target}" for target in TARGETS))
+    metadata = cargo("metadata", *manifest, "--format-version=1", *(f"--filter-platform={it}" for it in TARGETS))
     for crate in json.loads(metadata)["packages"]:
         if crate["source"] and (crate["name"], crate["version"]) in linked:
             yield crate["name"], notice_of(Path(crate["manifest_path"]).parent, crate["license"], crate["authors"])
-    yield "d3", (ROOT / "integrations/src/ui/page/d3/LICENSE").read_text()
 
 
 def notice_of(directory: Path, licence: str, authors: list[str]) -> str:
@@ -89,23 +102,29 @@ def as_field(text: str) -> str:
     return "\n".join(f" {line or '.'}" for line in re.sub(r"\n{3,}", "\n\n", lines).splitlines())
 
 
-def render() -> str:
+def render(template: str, notices: Iterable[tuple[str, str]]) -> str:
     names_by_notice: dict[str, list[str]] = {}
-    for name, notice in sorted(set(libraries())):
+    for name, notice in sorted(set(notices)):
         names_by_notice.setdefault(as_field(notice), []).append(name)
     sections = [
         f"{as_field(textwrap.fill('== ' + ', '.join(names), 78, break_on_hyphens=False))}\n{notice}"
         for notice, names in names_by_notice.items()
     ]
-    return COPYRIGHT.format(notices="\n .\n".join(sections), expat=as_field(EXPAT))
+    return template.format(notices="\n .\n".join(sections), expat=as_field(EXPAT))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true", help="change nothing")
-    if not parser.parse_args().check:
-        OUTPUT.write_text(render())
-    elif OUTPUT.read_text() != render():
+    parser.add_argument("--python", action="store_true", help="print the notices of the wheel")
+    options = parser.parse_args()
+    if options.python:
+        print(render(PYTHON_NOTICES, libraries([], PYTHON_MANIFEST)).replace("\n .\n", "\n\n"), end="")
+        return
+    text = render(COPYRIGHT, [*libraries(PACKAGES), ("d3", (ROOT / "integrations/src/ui/page/d3/LICENSE").read_text())])
+    if not options.check:
+        OUTPUT.write_text(text)
+    elif OUTPUT.read_text() != text:
         sys.exit("deploy/debian/copyright is out of date; run deploy/debian/notices.py")
 
 

@@ -28,7 +28,8 @@ DEPENDENCIES = f"coterie-{VERSION}-linux-{{}}.cdx.json"
 PACKAGE = f"coterie_{VERSION}-1_{{}}.deb"
 IMAGE = f"coterie-{VERSION}-image-{{}}.tar.gz"
 CHART = f"coterie-{VERSION}.tgz"
-WHEEL = f"coterie-{VERSION}-py3-none-any.whl"
+# The version of the C library in the name depends on the machine that has built the wheel.
+WHEEL = f"coterie-{VERSION}-cp310-abi3-manylinux_*_{{}}.whl"
 NODE_ARCHIVE = f"coterie-{VERSION}-node.tgz"
 
 PYTHON_MEMBER = f"""
@@ -43,6 +44,11 @@ with coterie.join(address, seeds=Path("seeds.csv"), token=Path("join.token"), ne
 """
 
 Install = Callable[[str], str]
+
+
+def wheel_of(architecture: str) -> Path:
+    (wheel,) = FILES.glob(WHEEL.format(CPUS[architecture]))
+    return wheel
 
 
 def unique_name() -> str:
@@ -92,8 +98,8 @@ def images() -> Iterator[dict[str, str]]:
 
 
 def test_checksums_cover_every_file() -> None:
-    names = [ARCHIVE, DEPENDENCIES, PACKAGE, IMAGE, CHART, WHEEL, NODE_ARCHIVE]
-    expected = {name.format(it) for name in names for it in CPUS}
+    names = [ARCHIVE, DEPENDENCIES, PACKAGE, IMAGE, CHART, NODE_ARCHIVE]
+    expected = {name.format(it) for name in names for it in CPUS} | {wheel_of(it).name for it in CPUS}
     assert {file.name for file in FILES.iterdir()} == expected | {"SHA256SUMS"}
     checked = run("sha256sum", "--check", "--strict", "SHA256SUMS", cwd=FILES, env=os.environ | {"LC_ALL": "C"})
     assert set(checked.stdout.splitlines()) == {f"{name}: OK" for name in expected}
@@ -175,11 +181,12 @@ def test_image_confirms_a_kill(images: dict[str, str]) -> None:
 
 
 def test_wheel_confirms_a_kill(install: Install, images: dict[str, str]) -> None:
-    with zipfile.ZipFile(FILES / WHEEL) as wheel:
-        assert {"LICENSE", "LICENSE-APACHE", "py.typed"} <= {Path(name).name for name in wheel.namelist()}
-    # Debian's package supplies the extra.
-    pip = f"/venv/bin/pip install --no-index './{WHEEL}[cryptography]'"
-    python = Installation(install(f"python3 -m venv --system-site-packages /venv; {pip}"), ("/venv/bin/python", "-u"))
+    for architecture in CPUS:
+        with zipfile.ZipFile(wheel_of(architecture)) as wheel:
+            names = {Path(name).name for name in wheel.namelist()}
+        assert {"LICENSE", "LICENSE-APACHE", "LICENSE-LIBRARIES", "py.typed"} <= names
+    pip = f"/venv/bin/pip install --no-index ./{wheel_of('amd64').name}"
+    python = Installation(install(f"python3 -m venv /venv; {pip}"), ("/venv/bin/python", "-u"))
     with Cluster(Installation(images["amd64"])) as cluster:
         start_cluster(cluster, cluster.operator, "peer")
         for name in ["victim", "survivor"]:
