@@ -51,6 +51,18 @@ install_python_tools() {
   cp .ci/requirements.txt target/python/installed.txt
 }
 
+# in_python_crate COMMAND...: runs a command in the Python package's crate, which is outside the workspace.
+# It shares the workspace's target directory, so the libraries that both use with the same features compile once.
+in_python_crate() { VIRTUAL_ENV=$PWD/target/python CARGO_TARGET_DIR=$PWD/target env --chdir clients/python "$@"; }
+
+# Builds the native module in clients/python, where every test imports the package. One call of a script builds it once.
+build_python_package() {
+  [ -z "${has_python_package:-}" ] || return 0
+  install_python_tools
+  in_python_crate maturin develop --quiet --locked --skip-install
+  has_python_package=1
+}
+
 # go_tool ARGUMENT...: runs the pinned Go. The race detector needs cgo.
 go_tool() {
   install_conda go

@@ -38,6 +38,14 @@ jobs:
           cargo coterie up --for 30s --kill-after 10s | tee demo.txt
           grep -q '^confirmed everywhere ' demo.txt
       - run: cargo test --locked --workspace --no-run --lib --test integration --test system
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - name: Build and import the Python package
+        shell: bash
+        run: |
+          MATURIN_PEP517_ARGS="--profile dev" python -m pip install ./clients/python
+          python -c "import coterie, coterie.aio"
 
   slow:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -71,8 +79,9 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
-      - name: Check Cargo.lock against the RustSec database
+      - name: Check the lock files against the RustSec database
         run: |
           . .ci/lib.sh
           install_conda tools
           cargo deny --locked --workspace --all-features check advisories
+          in_python_crate cargo deny --locked check --config ../../deny.toml advisories

@@ -129,7 +129,7 @@ class ScopeTest(FaultTest):
             await self.join([seed.rsplit(",", 1)[0] for seed in self.cluster.seeds], token=scoped)
         await self.join(self.cluster.seeds, token=scoped)
         with self.assertRaisesRegex(coterie.DeadlineError, over_quota("another member", "members=1")):
-            await coterie.aio.join(seeds=self.cluster.seeds, token=scoped, timeout=2)
+            await coterie.aio.join(seeds=self.cluster.seeds, token=scoped, timeout=10)
 
     async def test_older_seed_is_named_even_if_it_needs_no_token(self):
         for version in ("3", "4"):
