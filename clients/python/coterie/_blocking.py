@@ -8,7 +8,7 @@ from typing import Any, Literal, TypeVar, overload
 from . import _base, _exit, _native
 from ._base import COMMIT_TIMEOUT
 from ._catalog import Catalog, Health, ServiceInstance
-from ._options import HAND_OVER_TIMEOUT, ChangeSource, Options, Seeds, SocketPath, Token
+from ._options import HAND_OVER_TIMEOUT, ChangeSource, Network, Options, Seeds, SocketPath, Token
 from ._shards import ShardOwners, Shards
 from ._values import Content, Leader, Message, Missed, ShardEvent
 from ._view import Change
@@ -31,6 +31,8 @@ def join(
     pause_tolerance: float = 0,
     accept_changes_from: ChangeSource | None = None,
     witness: SocketPath | None = None,
+    network: Network = "default",
+    failure_timeout: float | None = None,
 ) -> Member:
     """Joins a cluster, and returns the member.
 
@@ -49,15 +51,29 @@ def join(
             secure cluster, and otherwise "host".
         witness: The `--socket` of the host's peer. It declares that the member's work ends with this process, so the
             seeds do not wait for its lease after a crash. Do not pass it if another process may act on that lease.
+        network: The `--network` of the other nodes: "default", "lan" or "wan".
+        failure_timeout: The `--failure-timeout` of the other nodes in seconds, from 0.05 to 60. It overrides the value
+            that `network` sets.
 
     Raises:
         ValueError: An argument is invalid, or the seeds reject the member permanently.
         OSError: A file is missing, or the address cannot be bound.
         DeadlineError: The timeout has passed.
     """
-    joining = _base.Joining(
-        Options(address, seeds, token, timeout, tags, hand_over_timeout, pause_tolerance, accept_changes_from, witness)
+    options = Options(
+        address=address,
+        seeds=seeds,
+        token=token,
+        timeout=timeout,
+        tags=tags,
+        hand_over_timeout=hand_over_timeout,
+        pause_tolerance=pause_tolerance,
+        accept_changes_from=accept_changes_from,
+        witness=witness,
+        network=network,
+        failure_timeout=failure_timeout,
     )
+    joining = _base.Joining(options)
     member = Member(wait(joining.admission))
     try:
         wait(joining.settling(member))

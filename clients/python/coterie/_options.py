@@ -22,6 +22,9 @@ SocketPath = str | os.PathLike[str]
 ChangeSource = Literal["nowhere", "host", "anywhere"]
 """The hosts from which a member accepts `coterie drain`. `host` is its own host and those of the seeds."""
 
+Network = Literal["default", "lan", "wan"]
+"""A preset of timeouts, as `--network` selects it."""
+
 
 def read_seeds(file: str | os.PathLike[str]) -> list[str]:
     """Returns the lines of a seed list file, for the `seeds` of `join`."""
@@ -79,6 +82,7 @@ class Options:
 
     def __init__(
         self,
+        *,
         address: str,
         seeds: Seeds,
         token: Token,
@@ -88,6 +92,8 @@ class Options:
         pause_tolerance: float,
         accept_changes_from: ChangeSource | None,
         witness: SocketPath | None,
+        network: Network,
+        failure_timeout: float | None,
     ) -> None:
         if not isinstance(token, str | os.PathLike | None):
             # The message omits the value, which is secret.
@@ -103,3 +109,5 @@ class Options:
         self.pause_tolerance = _seconds("pause_tolerance", pause_tolerance)
         self.accept_changes_from = None if accept_changes_from is None else str(accept_changes_from)
         self.witness = None if witness is None else _witness(witness)
+        self.network = str(network)
+        self.failure_timeout = None if failure_timeout is None else _seconds("failure_timeout", failure_timeout)

@@ -9,7 +9,7 @@ from . import _base, _exit, _native
 from ._base import COMMIT_TIMEOUT
 from ._catalog import Catalog, Health, ServiceInstance
 from ._loop import wait
-from ._options import HAND_OVER_TIMEOUT, ChangeSource, Options, Seeds, SocketPath, Token
+from ._options import HAND_OVER_TIMEOUT, ChangeSource, Network, Options, Seeds, SocketPath, Token
 from ._shards import ShardOwners, Shards
 from ._values import Content, Leader, Message, Missed, ShardEvent
 from ._view import Change
@@ -50,14 +50,27 @@ async def join(
     pause_tolerance: float = 0,
     accept_changes_from: ChangeSource | None = None,
     witness: SocketPath | None = None,
+    network: Network = "default",
+    failure_timeout: float | None = None,
 ) -> Member:
     """Joins a cluster, and returns the member. `coterie.join` describes the arguments and the errors.
 
     The member leaves when `asyncio.run` ends, after that has cancelled the program's tasks.
     """
-    joining = _base.Joining(
-        Options(address, seeds, token, timeout, tags, hand_over_timeout, pause_tolerance, accept_changes_from, witness)
+    options = Options(
+        address=address,
+        seeds=seeds,
+        token=token,
+        timeout=timeout,
+        tags=tags,
+        hand_over_timeout=hand_over_timeout,
+        pause_tolerance=pause_tolerance,
+        accept_changes_from=accept_changes_from,
+        witness=witness,
+        network=network,
+        failure_timeout=failure_timeout,
     )
+    joining = _base.Joining(options)
     member = Member(await wait(joining.admission))
     try:
         await anext(member._guard)

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coterie::{ChangeSource, Tags};
+use coterie::{ChangeSource, NetworkKind, Tags};
 use coterie_common::base::text::{self, TextError};
+use coterie_common::detection::timeouts::RANGE;
 use pyo3::exceptions::PyUnicodeError;
 use pyo3::prelude::*;
 
@@ -29,12 +30,15 @@ pub(crate) struct Options {
     pause_tolerance: f64,
     accept_changes_from: Option<String>,
     witness: Option<PathBuf>,
+    network: String,
+    failure_timeout: Option<f64>,
 }
 
 /// Starts a member.
 #[pyfunction]
 pub(crate) fn join(options: Options) -> PyResult<Operation> {
     let mut join = coterie::join(options.address)
+        .network(network(&options.network)?)
         .hand_over_timeout(duration(options.hand_over_timeout))
         .pause_tolerance(duration(options.pause_tolerance));
     join = match options.seed_list {
@@ -63,11 +67,31 @@ pub(crate) fn join(options: Options) -> PyResult<Operation> {
     if let Some(socket) = options.witness {
         join = join.witness(socket);
     }
+    if let Some(seconds) = options.failure_timeout {
+        join = join.failure_timeout(failure_timeout(seconds)?);
+    }
     Ok(Operation::new(async move { join.await.map(|member| Member::new(&member)).map_err(raise) }))
 }
 
 fn duration(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds.max(0.0)).map_or(TIME_MAX, |time| time.min(TIME_MAX))
+}
+
+/// The crate would clamp a value outside the range, such as one in milliseconds.
+fn failure_timeout(seconds: f64) -> PyResult<Duration> {
+    let (least, most) = (RANGE.start().as_secs_f64(), RANGE.end().as_secs_f64());
+    let timeout = Some(duration(seconds)).filter(|timeout| RANGE.contains(timeout));
+    timeout
+        .ok_or_else(|| invalid(format!("invalid failure_timeout {seconds}: pass {least} to {most} seconds")))
+}
+
+fn network(name: &str) -> PyResult<NetworkKind> {
+    match name {
+        "default" => Ok(NetworkKind::Default),
+        "lan" => Ok(NetworkKind::Lan),
+        "wan" => Ok(NetworkKind::Wan),
+        _ => Err(invalid(format!(r#"invalid network {name:?}: pass "default", "lan" or "wan""#))),
+    }
 }
 
 fn change_source(name: &str) -> PyResult<ChangeSource> {
