@@ -138,7 +138,10 @@ impl LocalMember {
         } else if !contact.has_quorum() {
             Some(format!("no seed with a quorum has answered for {:.1} s", contact.age().as_secs_f64()))
         } else if contact.lacks_lease() {
-            Some("this member has no lease; check that all seeds run with --lease".to_owned())
+            Some(
+                "this member has no lease; a majority of the seeds must answer, and run with --lease"
+                    .to_owned(),
+            )
         } else {
             self.services().desired().is_draining.then(|| "this member is draining".to_owned())
         }

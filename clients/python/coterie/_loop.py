@@ -18,6 +18,11 @@ T = TypeVar("T")
 CLOSE_INTERVAL = 1.0
 """Seconds after which the helper thread of a loop without `add_reader` checks whether that loop has closed."""
 
+CALLS_PER_TURN = 64
+"""The number of broadcasts that a task can send or read before other tasks run."""
+
+_calls = itertools.count(1)
+
 
 class _Waiters:
     """The tasks of one loop that wait for an operation. It refers to the loop only through their futures."""
@@ -57,6 +62,12 @@ _waiters: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _Waiters] = weakr
 def _finish(future: asyncio.Future[None]) -> None:
     if not future.done():
         future.set_result(None)
+
+
+async def share_loop() -> None:
+    """Sometimes lets other tasks run. Await it before a call that a loop repeats, and that may never wait."""
+    if next(_calls) % CALLS_PER_TURN == 0:
+        await asyncio.sleep(0)
 
 
 async def wait(call: Call[T]) -> T:

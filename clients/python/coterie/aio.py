@@ -8,7 +8,7 @@ from typing import Any, Literal, TypeVar, overload
 from . import _base, _exit, _native
 from ._base import COMMIT_TIMEOUT
 from ._catalog import Catalog, Health, ServiceInstance
-from ._loop import wait
+from ._loop import share_loop, wait
 from ._options import HAND_OVER_TIMEOUT, ChangeSource, Network, Options, Seeds, SocketPath, Token
 from ._shards import ShardOwners, Shards
 from ._values import Content, Leader, Message, Missed, ShardEvent
@@ -142,6 +142,7 @@ class Member(_base.Member):
 
         The call waits while a link is congested or the member rejoins. After `timeout` seconds it sends nothing.
         """
+        await share_loop()
         await wait(self._broadcast(content, timeout))
 
     async def inactive(self, timeout: float | None = None) -> bool:
@@ -214,6 +215,7 @@ class Messages(_base.Messages, AsyncIterator[Message[Content]]):
     """The broadcasts of the other members. The iteration ends when this member leaves."""
 
     async def __anext__(self) -> Message[Content]:
+        await share_loop()
         if not isinstance(item := _base.item_of(await wait(Call(self._native.next(False)))), Message):
             raise StopAsyncIteration
         return item
@@ -224,6 +226,7 @@ class Messages(_base.Messages, AsyncIterator[Message[Content]]):
         A notice does not wait for another message, and its count is not repeated in `missed`. After `timeout` seconds
         the call raises `DeadlineError`.
         """
+        await share_loop()
         return _base.item_of(await wait(self._next_or_missed(timeout)))
 
 

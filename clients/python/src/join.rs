@@ -3,15 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coterie::{ChangeSource, NetworkKind, Tags};
-use coterie_common::base::text::{self, TextError};
+use coterie::{ChangeSource, Error, NetworkKind, Tags};
 use coterie_common::detection::timeouts::RANGE;
-use pyo3::exceptions::PyUnicodeError;
 use pyo3::prelude::*;
 
 use crate::errors::{invalid, raise};
 use crate::member::Member;
 use crate::operation::Operation;
+use crate::seed_list;
 
 /// The time that stands for a longer or an infinite one: ten years.
 const TIME_MAX: Duration = Duration::from_hours(10 * 365 * 24);
@@ -41,7 +40,13 @@ pub(crate) fn join(options: Options) -> PyResult<Operation> {
         .network(network(&options.network)?)
         .hand_over_timeout(duration(options.hand_over_timeout))
         .pause_tolerance(duration(options.pause_tolerance));
+    let text = options.seed_list.as_deref().map_or_else(|| Some(options.seeds.join("\n")), seed_list::peek);
+    let shorter = text.as_deref().and_then(seed_list::without_extra_columns);
+    if let Some(list) = shorter.as_ref().or(text.as_ref()) {
+        seed_list::check_token(list, options.token.as_deref(), options.token_file.as_deref())?;
+    }
     join = match options.seed_list {
+        _ if shorter.is_some() => join.seeds(shorter),
         Some(file) => join.seed_list(file),
         // The crate would read the environment instead.
         None if options.seeds.is_empty() => {
@@ -70,7 +75,17 @@ pub(crate) fn join(options: Options) -> PyResult<Operation> {
     if let Some(seconds) = options.failure_timeout {
         join = join.failure_timeout(failure_timeout(seconds)?);
     }
-    Ok(Operation::new(async move { join.await.map(|member| Member::new(&member)).map_err(raise) }))
+    Ok(Operation::new(async move { join.await.map(|member| Member::new(&member)).map_err(explain) }))
+}
+
+/// Each worker of a web server runs the same call, so a fixed port is a common mistake.
+fn explain(error: Error) -> PyErr {
+    raise(match error {
+        Error::System(text) if text.starts_with("cannot listen") && text.contains("in use") => {
+            Error::System(format!("{text}; each process needs its own port, and port 0 selects a free one"))
+        }
+        error => error,
+    })
 }
 
 fn duration(seconds: f64) -> Duration {
@@ -102,18 +117,5 @@ fn change_source(name: &str) -> PyResult<ChangeSource> {
         _ => Err(invalid(format!(
             r#"invalid accept_changes_from {name:?}: pass "nowhere", "host" or "anywhere""#
         ))),
-    }
-}
-
-/// Returns the text of the seed list `file`, which has the content `bytes`.
-#[pyfunction]
-pub(crate) fn decode_seed_list(file: PathBuf, bytes: &[u8]) -> PyResult<String> {
-    match text::decode(bytes) {
-        Ok(text) => Ok(text.into_owned()),
-        // Hosts, ports and keys are ASCII, so a title or a note in a Windows code page does no harm.
-        Err(TextError::Malformed) => {
-            Ok(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned())
-        }
-        Err(error) => Err(PyUnicodeError::new_err(format!("{}: {error}", file.display()))),
     }
 }

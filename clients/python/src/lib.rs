@@ -15,6 +15,7 @@ mod log;
 mod member;
 mod messages;
 mod operation;
+mod seed_list;
 mod shard_group;
 mod shards;
 mod stream;
@@ -31,11 +32,12 @@ mod _native {
         bell::Bell,
         catalog::Catalog,
         election::{Election, Leadership},
-        join::{decode_seed_list, join},
+        join::join,
         log::{close_log, open_log},
         member::Member,
         messages::Messages,
         operation::Operation,
+        seed_list::decode_seed_list,
         shard_group::{Candidacy, OwnerChanges, Shard, ShardGroup, ShardOwners},
         shards::{Assignment, ShardEvents, Shards},
         stream::Reader,
