@@ -13,7 +13,7 @@ import coterie
 ip, name = sys.argv[1:]
 token_file = Path("team-a.token")
 token = token_file.read_text().strip() if token_file.exists() else None
-with coterie.join(f"{ip}:0", seeds=Path("config.csv"), token=token, leases=token is not None) as member:
+with coterie.join(f"{ip}:0", seeds=Path("config.csv"), token=token, failure_timeout=4) as member:
     first_id = member.id()
     for line in sys.stdin:
         member.register(coterie.ServiceInstance(name, int(line)), timeout=None)

@@ -33,7 +33,7 @@ def register(member, port):
 def run(address, name=None, port=None, election=None):
     seeds = Path("config.csv").read_text().splitlines()
     token = Path("join.token").read_text().strip()
-    options = {"tags": {"name": name}} if name else {}
+    options = {"tags": {"name": name}, "failure_timeout": 4} if name else {}
     member = coterie.join(address, seeds=seeds, token=token, **options)
     threading.Thread(target=print_messages, args=[member.messages()], daemon=True).start()
     if name:
