@@ -123,7 +123,7 @@ impl LocalMember {
     ///
     /// Dropping the future is safe.
     pub async fn settled(&self) {
-        self.handle.seed_contact().settled().await;
+        self.handle.settled().await;
     }
 
     /// Returns the condition of this member that may keep a call waiting, or `None` if it knows of none.

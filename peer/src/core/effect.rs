@@ -346,6 +346,8 @@ pub enum Input {
     TokenRead(Option<Box<Token>>),
     /// The kernel has proved to this peer that another member's process has ended.
     ExitProved(Box<coterie_common::wire::message::ExitReport>),
+    /// Pings the seeds now, for a caller that waits for their answer.
+    PingSeeds,
     /// Hand the shards over, leave the cluster gracefully, then exit. Idempotent.
     Stop,
     /// This peer now listens at another address, and must join again from there. A leaving peer ignores this.

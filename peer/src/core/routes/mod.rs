@@ -156,6 +156,7 @@ impl Peer {
                 CandidacyRequest::Fail => self.shard_groups.fail(id),
             },
             Input::ExitProved(report) => self.handle_exit_proved(*report),
+            Input::PingSeeds => self.seeds.ping_now(),
             Input::Stop => self.handle_stop(),
         }
     }

@@ -285,6 +285,15 @@ impl SeedSessions {
         self.clusters.last_own_quorum()
     }
 
+    /// Makes a ping due on every open session.
+    pub(crate) fn ping_now(&mut self) {
+        for slot in self.slots.iter_mut() {
+            if let SessionState::Up { pinged, .. } = &mut slot.state {
+                *pinged = None;
+            }
+        }
+    }
+
     /// Returns whether the last `PONG` on an open session was ready.
     pub(crate) fn has_ready_seed(&self) -> bool {
         self.open().any(|seed| self.slots.get(seed).session.is_ready)

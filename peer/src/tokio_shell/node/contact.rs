@@ -17,6 +17,12 @@ struct State {
     lacks_lease: bool,
 }
 
+impl State {
+    fn has_leaders(&self) -> bool {
+        self.admitted_at.is_some_and(|at| at < self.last_quorum)
+    }
+}
+
 /// The application's end.
 #[derive(Clone, Debug)]
 pub struct SeedContact {
@@ -41,11 +47,14 @@ impl SeedContact {
         self.state.borrow().lacks_lease
     }
 
+    /// Returns whether a seed has answered a ping since the admission. It has then sent the leaders.
+    pub(super) fn has_leaders(&self) -> bool {
+        self.state.borrow().has_leaders()
+    }
+
     /// Waits until the peer has the leaders and any lease that the seeds grant, or has stopped.
-    pub async fn settled(&self) {
-        // A seed sends the leaders with the admission, so they precede its answer to the next ping.
-        let is_settled = |it: &State| it.admitted_at.is_some_and(|at| at < it.last_quorum) && !it.lacks_lease;
-        let _ = self.state.clone().wait_for(is_settled).await;
+    pub(super) async fn settled(&self) {
+        let _ = self.state.clone().wait_for(|state| state.has_leaders() && !state.lacks_lease).await;
     }
 }
 

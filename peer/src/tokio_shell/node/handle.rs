@@ -198,6 +198,15 @@ impl Handle {
         &self.seed_contact
     }
 
+    /// Waits until the peer has the leaders and any lease that the seeds grant, or has stopped.
+    pub async fn settled(&self) {
+        if !self.seed_contact.has_leaders() {
+            // The next regular ping may be a second away.
+            let _ = self.node_events.send(NodeEvent::Input(Input::PingSeeds)).await;
+        }
+        self.seed_contact.settled().await;
+    }
+
     /// Broadcasts a message to all other members. Waits while a link is congested.
     pub async fn broadcast(&self, content: impl Into<Bytes>) {
         let content = content.into();
