@@ -52,8 +52,10 @@ install_python_tools() {
 }
 
 # in_python_crate COMMAND...: runs a command in the Python package's crate, which is outside the workspace.
-# It shares the workspace's target directory, so the libraries that both use with the same features compile once.
-in_python_crate() { VIRTUAL_ENV=$PWD/target/python CARGO_TARGET_DIR=$PWD/target env --chdir clients/python "$@"; }
+# Its target directory is its own, so it can compile while a test calls Cargo.
+in_python_crate() {
+  VIRTUAL_ENV=$PWD/target/python CARGO_TARGET_DIR=$PWD/target/python-build env --chdir clients/python "$@"
+}
 
 # Builds the native module in clients/python, where every test imports the package. One call of a script builds it once.
 build_python_package() {
