@@ -49,6 +49,13 @@ class BroadcastTest(FaultTest):
         member.leave()
         self.assertIsNone(reader.next_or_missed())
 
+    async def test_loop_of_broadcasts_lets_other_tasks_run(self):
+        member, other_work = await self.join(**self.options), asyncio.Event()
+        asyncio.get_running_loop().call_soon(other_work.set)
+        for _ in range(1_000):
+            await member.broadcast("hello")
+        self.assertTrue(other_work.is_set())
+
     def test_rejoin_raises_notice_and_repeats_nothing(self):
         with coterie.join(**self.options, timeout=DEADLINE) as other:
             member, answers = self.remote(**self.options), other.messages()

@@ -5,7 +5,7 @@ import signal
 import threading
 
 from nodes import DEADLINE
-from support import FaultTest, until
+from support import FaultTest, until, wait_until
 
 import coterie
 
@@ -32,6 +32,21 @@ class SilenceTest(FaultTest):
             self.assertRegex(str(raised.exception), text)
         self.assertIsInstance(raised.exception, TimeoutError)
         self.assertIsInstance(raised.exception, asyncio.TimeoutError)
+
+
+class TimeoutTest(FaultTest):
+    def test_member_warns_unless_it_has_the_timeouts_of_the_seeds(self):
+        for name, value, text in (("failure_timeout", 4, "4s"), ("network", "wan", "wan")):
+            seeds = self.nodes(1, seed_options=(f"--{name.replace('_', '-')}", text)).seeds
+            matching, other = self.remote(seeds=seeds, **{name: value}), self.remote(seeds=seeds)
+            wait_until(lambda it=other: "session timeout" in str(it.ask("lines")), "the warning")
+            self.assertNotIn("session timeout", str(matching.ask("lines")))
+
+    async def test_invalid_timeouts_are_rejected(self):
+        seeds = self.nodes(1).seeds
+        for name, value in (("network", "fast"), ("failure_timeout", 61), ("failure_timeout", "4s")):
+            with self.assertRaisesRegex(ValueError, f"invalid {name}"):
+                await self.join(seeds, **{name: value})
 
 
 class BlockingApiTest(FaultTest):

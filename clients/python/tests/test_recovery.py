@@ -39,7 +39,7 @@ class RecoveryTest(FaultTest):
         self.assertEqual((member.id(), member.view().resets), (own, 0))
 
     async def test_restore_takes_no_service_out_of_catalog(self):
-        nodes = self.nodes(1, seed_options=("--failure-timeout", "20s"))
+        nodes = self.nodes(1)
         client, server = await self.join(nodes.seeds), self.remote(seeds=nodes.seeds, pause_tolerance=60)
         server.ask('member.register(coterie.ServiceInstance("web", 80))')
         await until(lambda: client.catalog().available_endpoints("web"), "the service")
