@@ -130,6 +130,8 @@ pub struct Peer {
     reads_services: bool,
     /// The requester of the last change of the tags, unless that was the application.
     tag_claims: Claims,
+    /// The last rejection after which this peer tried to register again, for the error of a join timeout.
+    last_rejection: Option<Rejection>,
     demo: Demo,
     token: token::JoinToken,
     scope: OwnScope,
@@ -167,6 +169,7 @@ impl Peer {
             exits: exits::Exits::default(),
             reads_services: true,
             tag_claims: Claims::default(),
+            last_rejection: None,
             demo: Demo::new(cx.config.messages),
             token: token::JoinToken::new(cx.config.token.clone()),
             scope: OwnScope::default(),

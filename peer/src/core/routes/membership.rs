@@ -122,6 +122,7 @@ impl Peer {
             self.seeds.prefer_others(seed);
         }
         self.cx.warn(format!("not registered yet: {rejection}; retrying"));
+        self.last_rejection = Some(rejection.clone());
         self.seeds.back_off_registration(&mut self.cx);
     }
 
@@ -214,7 +215,9 @@ impl Peer {
         if let Some(limit) = self.membership.expired_join_timeout(&self.cx) {
             self.membership.stop();
             let text = format!("failed to join within {}", humantime::format_duration(limit));
-            return self.cx.emit(Effect::Exit(Err(self.with_reasons(text))));
+            let last =
+                self.last_rejection.as_ref().map_or_default(|it| format!("; the last rejection was {it}"));
+            return self.cx.emit(Effect::Exit(Err(self.with_reasons(text) + &last)));
         }
         if self.membership.poll_join_warning(self.cx.now) {
             self.cx.warn(self.join_warning());
