@@ -1,6 +1,6 @@
 //! The application's handles to its campaigns, and the node's table of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -227,6 +227,8 @@ pub(super) struct CampaignTable {
     /// A new campaign that waits until the dropped ones have ended.
     next_request: Option<Request>,
     dropped: Dropped<CampaignId>,
+    /// The campaigns whose handles were dropped before they started, until the request for their end arrives.
+    skipped: BTreeSet<CampaignId>,
     states: BTreeMap<CampaignId, Published>,
     leaders: watch::Sender<KnownLeaders>,
     lease: ActiveUntil,
@@ -246,6 +248,7 @@ impl CampaignTable {
                 requests,
                 next_request: None,
                 dropped: Dropped::new(),
+                skipped: BTreeSet::new(),
                 states: BTreeMap::new(),
                 leaders,
                 lease,
@@ -286,6 +289,15 @@ impl CampaignTable {
     }
 
     fn handle_request(&mut self, request: Request) -> Option<Input> {
+        // A program can start and cancel campaigns faster than the core handles them.
+        match &request {
+            Request::Start(id, _, published) if published.state.is_closed() => {
+                self.skipped.insert(*id);
+                return None;
+            }
+            Request::Resign(id) | Request::Fail(id) if self.skipped.remove(id) => return None,
+            _ => {}
+        }
         if matches!(request, Request::Start(..))
             && let Some(id) = self.dropped.pop()
         {
@@ -385,18 +397,30 @@ mod tests {
         let (mut table, elections) = CampaignTable::new(ActiveUntil::default());
         let member =
             MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(5) };
+        let mut next = None;
         for campaigns_again in [false, true] {
             let campaign = elections.campaign("jobs".to_owned());
             let Some(Input::Campaign(id, _)) = table.next().await else { panic!("no campaign started") };
             table.set_state(id, CampaignState::Leading { member, token: 6, needs_lease: false });
             drop(campaign);
-            let _next = campaigns_again.then(|| elections.campaign("jobs".to_owned()));
+            next = campaigns_again.then(|| elections.campaign("jobs".to_owned()));
             let at_once = poll_fn(|cx| Poll::Ready(pin!(table.next()).poll(cx))).await;
             assert_eq!(at_once.is_ready(), campaigns_again);
             let input = if let Poll::Ready(input) = at_once { input } else { table.next().await };
             assert_eq!(input, Some(Input::Resign(id)));
         }
-        std::assert_matches!(table.take_queued()[..], [Input::Campaign(..), Input::Resign(_)]);
+        std::assert_matches!(table.take_queued()[..], [Input::Campaign(..)]);
+        drop(next);
+        std::assert_matches!(table.take_queued()[..], [Input::Resign(_)]);
+    }
+
+    #[tokio::test]
+    async fn campaign_that_is_cancelled_before_its_start_never_reaches_the_core() {
+        let (mut table, elections) = CampaignTable::new(ActiveUntil::default());
+        (0..1_000).for_each(|_| drop(elections.campaign("jobs".to_owned())));
+        let kept = elections.campaign("jobs".to_owned());
+        assert_eq!(table.take_queued(), [Input::Campaign(kept.id, "jobs".to_owned())]);
+        assert!(table.skipped.is_empty());
     }
 
     #[tokio::test]
