@@ -82,6 +82,8 @@ def _leave_all() -> None:
                 text = "%s: the program exits without releasing %d shards, so the member cannot leave"
                 _log.logger.warning(text, member.address(), shards)
     finally:
+        # Work that the program has not ended may still run, so the interpreter's cleanup must not end it.
+        _native.leak_handles()
         _log.stop()
 
 

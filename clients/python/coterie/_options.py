@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import stat
 from collections.abc import Iterable, Mapping
 from typing import Literal
 
@@ -56,9 +57,11 @@ def _seconds(name: str, value: float) -> float:
     return value
 
 
-def _existing(path: os.PathLike[str]) -> str:
-    """Raises the `OSError` of a missing file, which the native module would report as a `ValueError`."""
-    os.stat(path)
+def _readable(path: os.PathLike[str]) -> str:
+    """Raises the `OSError` of an unreadable file, which the native module would report as a `ValueError`."""
+    # Opening a pipe would disturb its writer.
+    if not stat.S_ISFIFO(os.stat(path).st_mode):
+        open(path, "rb").close()
     return os.fspath(path)
 
 
@@ -99,9 +102,9 @@ class Options:
             # The message omits the value, which is secret.
             raise TypeError(f"invalid token of type {type(token).__name__}: pass its text, or the `Path` of its file")
         self.address = check_text("address", address)
-        self.seed_list = _existing(seeds) if isinstance(seeds, os.PathLike) else None
+        self.seed_list = _readable(seeds) if isinstance(seeds, os.PathLike) else None
         self.seeds = [] if isinstance(seeds, os.PathLike) else _seed_entries(seeds)
-        self.token_file = _existing(token) if isinstance(token, os.PathLike) else None
+        self.token_file = _readable(token) if isinstance(token, os.PathLike) else None
         self.token = token if isinstance(token, str) and token else None
         self.timeout = None if timeout is None else max(timeout, 0)
         self.tags = check_tags({} if tags is None else tags)

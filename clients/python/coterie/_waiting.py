@@ -8,9 +8,9 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from types import BuiltinFunctionType
 from typing import Generic, NoReturn, TypeVar
 
+from . import _greenlets
 from ._native import Bell, Operation
 
 T = TypeVar("T")
@@ -54,31 +54,49 @@ def wait(call: Call[T]) -> T:
     try:
         if (done := call.operation.poll()) is not None:
             return done[0]
-        if not isinstance(select.select, BuiltinFunctionType):
-            # gevent or eventlet has patched the module, so other greenlets run during a wait for a descriptor.
-            return _wait_with_descriptor(call, WAIT_MAX)
-        if threading.get_ident() == threading.main_thread().ident:
-            return _wait_with_descriptor(call, SIGNAL_INTERVAL)
-        # Other threads handle no signals. They need no descriptor, so a program can have one for each of many shards.
-        bell = Bell(False)
-        return _poll_until_done(call, bell, bell.wait)
+        try:
+            greenlets = _greenlets.dispatcher(_wait_until_readable)
+            is_main = threading.get_ident() == threading.main_thread().ident
+            bell = _take_bell() if is_main and greenlets is None else None
+        except OSError:
+            # Without a free descriptor, a member must still be able to leave.
+            return _wait_without_descriptor(call, SIGNAL_INTERVAL)
+        if greenlets is not None:
+            with greenlets.waiter() as (key, sleep):
+                return _poll_until_done(call, greenlets.bell, key, sleep)
+        if bell is not None:
+            return _wait_with_descriptor(call, bell)
+        # Other threads handle no signals, so a program can have one for each of many shards.
+        return _wait_without_descriptor(call, WAIT_MAX)
     finally:
         call.operation.cancel()
 
 
-def _poll_until_done(call: Call[T], bell: Bell, sleep: Callable[[float], None]) -> T:
-    while (done := call.operation.poll(bell)) is None:
+def _poll_until_done(call: Call[T], bell: Bell, key: int, sleep: Callable[[float], None]) -> T:
+    while (done := call.operation.poll(bell, key)) is None:
         if (seconds := call.next_wait()) is None:
             return call.late()
         sleep(seconds)
-        bell.take()
     return done[0]
 
 
-def _wait_with_descriptor(call: Call[T], interval: float) -> T:
-    bell = _take_bell()
+def _wait_without_descriptor(call: Call[T], interval: float) -> T:
+    bell = Bell(False)
+
+    def sleep(seconds: float) -> None:
+        bell.wait(min(seconds, interval))
+        bell.take()
+
+    return _poll_until_done(call, bell, 0, sleep)
+
+
+def _wait_with_descriptor(call: Call[T], bell: Bell) -> T:
+    def sleep(seconds: float) -> None:
+        _wait_until_readable(bell.fileno(), min(seconds, SIGNAL_INTERVAL))
+        bell.take()
+
     try:
-        return _poll_until_done(call, bell, lambda seconds: _wait_until_readable(bell.fileno(), min(seconds, interval)))
+        return _poll_until_done(call, bell, 0, sleep)
     finally:
         if len(_idle_bells) < IDLE_BELLS_MAX:
             _idle_bells.append(bell)

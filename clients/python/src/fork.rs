@@ -4,7 +4,7 @@
 //! may be held for ever. So it closes the sockets, and neither uses nor drops the rest. The C library runs the handlers
 //! here, so they also cover a fork that Python does not know of.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use pyo3::prelude::*;
 
@@ -15,6 +15,15 @@ static GENERATION: AtomicU32 = AtomicU32::new(0);
 
 /// The ID of this process, for messages.
 static PROCESS_ID: AtomicU32 = AtomicU32::new(0);
+
+/// Whether the interpreter is exiting.
+static IS_EXITING: AtomicBool = AtomicBool::new(false);
+
+/// Makes every [`Owned`] value leak from now on. A dropped shard would be released, and its member could then leave.
+#[pyfunction]
+pub(crate) fn leak_handles() {
+    IS_EXITING.store(true, Ordering::Relaxed);
+}
 
 /// A value that belongs to the process that created it. A forked child cannot reach it, and leaks it.
 pub(crate) struct Owned<T> {
@@ -46,7 +55,7 @@ impl<T> Owned<T> {
 
 impl<T> Drop for Owned<T> {
     fn drop(&mut self) {
-        if self.is_inherited() {
+        if self.is_inherited() || IS_EXITING.load(Ordering::Relaxed) {
             std::mem::forget(self.value.take());
         }
     }

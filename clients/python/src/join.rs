@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coterie::{ChangeSource, Error, NetworkKind, Tags};
 use coterie_common::detection::timeouts::RANGE;
+use coterie_common::net::token_file::join_token_beside;
 use pyo3::prelude::*;
 
 use crate::errors::{invalid, raise};
@@ -35,7 +36,7 @@ pub(crate) struct Options {
 
 /// Starts a member.
 #[pyfunction]
-pub(crate) fn join(options: Options) -> PyResult<Operation> {
+pub(crate) fn join(mut options: Options) -> PyResult<Operation> {
     let mut join = coterie::join(options.address)
         .network(network(&options.network)?)
         .hand_over_timeout(duration(options.hand_over_timeout))
@@ -44,6 +45,12 @@ pub(crate) fn join(options: Options) -> PyResult<Operation> {
     let shorter = text.as_deref().and_then(seed_list::without_extra_columns);
     if let Some(list) = shorter.as_ref().or(text.as_ref()) {
         seed_list::check_token(list, options.token.as_deref(), options.token_file.as_deref())?;
+    }
+    if let (Some(list), Some(file), None, None) =
+        (&shorter, &options.seed_list, &options.token, &options.token_file)
+    {
+        // The crate gets only the shortened text, so it cannot look beside the file.
+        options.token_file = seed_list::is_secure(list).then(|| join_token_beside(file)).flatten();
     }
     join = match options.seed_list {
         _ if shorter.is_some() => join.seeds(shorter),

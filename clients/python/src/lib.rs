@@ -32,6 +32,7 @@ mod _native {
         bell::Bell,
         catalog::Catalog,
         election::{Election, Leadership},
+        fork::leak_handles,
         join::join,
         log::{close_log, open_log},
         member::Member,

@@ -42,6 +42,11 @@ fn parse(text: &str) -> Option<SeedList> {
     SeedList::parse_inline("seeds", text).or_else(|_| SeedList::parse("seeds", text)).ok()
 }
 
+/// Returns whether `list` is valid and has keys.
+pub(crate) fn is_secure(list: &str) -> bool {
+    parse(list).is_some_and(|list| list.is_secure())
+}
+
 /// Returns `text` without the columns after the key, if only those make it invalid.
 pub(crate) fn without_extra_columns(text: &str) -> Option<String> {
     fn cut(line: &str) -> &str {
