@@ -180,6 +180,9 @@ fn replace_seeds_in_turn(lease: Option<&str>) {
 
     upgrade.replace_seed(1);
     upgrade.replace_seed(2);
+    wait_until("the end of the old member's run", || {
+        upgrade.old.stderr().contains("was removed from the cluster")
+    });
     upgrade.wait_for_takeover();
     wait_until("the remedy in the old member's log", || upgrade.old.stderr().contains(REMEDY));
     assert!(upgrade.old.process.is_alive(), "{}", upgrade.old.stderr());

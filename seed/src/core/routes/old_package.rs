@@ -27,7 +27,7 @@ impl Seed {
         let is_first = self.monitor.old_packages.record(self.cx.now, *address, None, &rejection);
         // Only in a secure cluster does the ping have a run ID, which the transport derives from the client's key.
         let member = self.registry.at(*address).filter(|it| [RunId::NONE, it.life].contains(run_id));
-        if member.is_some_and(|it| self.voter.unserved.take(self.cx.now, it.id)) {
+        if member.is_some_and(|it| self.voter.take_unserved(self.cx.now, it.id)) {
             rejection.reason = RejectReason::Ended;
         }
         // The client tries again without a backoff, and the list of problems shows for how long.

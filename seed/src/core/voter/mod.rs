@@ -91,11 +91,11 @@ pub(crate) struct Voter {
     /// `BALLOTS_MAX`.
     ahead: BTreeMap<(BallotId, SeedId), Proposal>,
     cast_votes: CastVotes,
+    unserved: UnservedMembers,
     health: LocalHealth,
     pub(crate) leases: Leases,
     pub(crate) revocations: Revocations,
     pub(crate) silent_members: SilentMembers,
-    pub(crate) unserved: UnservedMembers,
 }
 
 /// The state outside the voter on which a vote depends.
@@ -255,10 +255,11 @@ impl Voter {
             self.silent_members.record_alive(at, proposal.dead);
         }
         let is_json = inputs.registry.member(proposal.dead).is_some_and(|it| it.wire == Wire::Json);
-        match answered {
-            Some(at) if is_json && proposal.cause == Cause::Absent => self.unserved.record(at, proposal.dead),
-            Some(_) => {}
-            None => self.unserved.forget(proposal.dead),
+        if answered.is_none() {
+            self.unserved.forget(proposal.dead);
+        } else if is_json && proposal.cause == Cause::Absent {
+            // The ballot shows that the absence lasts. With a long failure timeout, the probe can be much older.
+            self.unserved.record(cx.now, proposal.dead);
         }
         let reply = vote_on_death(cx.now, inputs.me, proposal, found);
         DraftVote { reply, silent_for: self.silent_members.silent_for(proposal, found) }
@@ -541,6 +542,11 @@ impl Voter {
     }
 
     // ---- members ----
+
+    /// Returns whether the JSON member `member` has answered probes for several seconds without a session at any seed.
+    pub(crate) fn take_unserved(&mut self, now: Instant, member: MemberId) -> bool {
+        self.unserved.take(now, member)
+    }
 
     /// Drops the state of a removed member.
     pub(crate) fn handle_member_removed(&mut self, member: MemberId) {

@@ -18,10 +18,10 @@ const GAP_MAX: Duration = Duration::from_secs(20);
 
 /// The times of the first and the last finding about each member.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct UnservedMembers(BTreeMap<MemberId, (Instant, Instant)>);
+pub(super) struct UnservedMembers(BTreeMap<MemberId, (Instant, Instant)>);
 
 impl UnservedMembers {
-    /// Records that a ballot on the absence of `member` has found it alive at `now`.
+    /// Records that a ballot on the absence of `member` has found it alive.
     pub(super) fn record(&mut self, now: Instant, member: MemberId) {
         let span = self.0.get(&member).filter(|(_, last)| now.since(*last) <= GAP_MAX);
         self.0.insert(member, (span.map_or(now, |(first, _)| *first), now));
@@ -33,7 +33,7 @@ impl UnservedMembers {
     }
 
     /// Returns whether `member` has been unserved for several seconds and still is. If so, its span starts again.
-    pub(crate) fn take(&mut self, now: Instant, member: MemberId) -> bool {
+    pub(super) fn take(&mut self, now: Instant, member: MemberId) -> bool {
         let has_lasted = |(first, last): &(Instant, Instant)| {
             last.since(*first) >= SPAN_MIN && now.since(*last) <= FRESH_FOR
         };
