@@ -28,7 +28,8 @@ class SilenceTest(FaultTest):
         with self.assertRaises(coterie.DeadlineError) as raised:
             coterie.join(seeds=nodes.seeds, timeout=8)
         refusing, silent, _ = nodes.seeds
-        for text in ("failed to join within 8s", f"{refusing} refused", f"{silent} accepts .* does not answer"):
+        is_silent = f"{silent} (timed out: it )?accepts connections but does not answer"
+        for text in ("failed to join within 8s", f"{refusing} refused", is_silent):
             self.assertRegex(str(raised.exception), text)
         self.assertIsInstance(raised.exception, TimeoutError)
         self.assertIsInstance(raised.exception, asyncio.TimeoutError)
