@@ -53,6 +53,8 @@ impl Version {
     pub const SEVENTH: Version = Version(7);
     /// The highest version of release 0.5.0.
     pub const EIGHTH: Version = Version(8);
+    /// The lowest version that this program supports: the highest version of the previous release.
+    pub const OLDEST: Version = Version::EIGHTH;
     /// The highest version that this program supports.
     pub const LATEST: Version = Version::EIGHTH;
 }
