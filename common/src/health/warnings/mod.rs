@@ -126,9 +126,8 @@ kinds! {
         detail: Detail::Public,
         meaning: "The members, tags or instances take at least 90% of a \
                   [limit](limits.md#size-of-the-view-and-the-catalog).",
-        remedy: "For `tag_pool_bytes`, shorten the largest tags, or raise the cluster version to 5. For \
-                 `view_bytes`, `instances` and `instance_bytes`, [enable large \
-                 views](../operate/upgrade.md#enable-large-views).",
+        remedy: "For `tag_pool_bytes`, shorten the largest tags. For `instances` and `instance_bytes`, remove \
+                 instances or shorten their metadata. Otherwise split the cluster.",
     }
 
     MEMBER_LINK_SLOW {
