@@ -1,4 +1,4 @@
-//! Who may read a node's HTTP ports: in a secure cluster, on a keyless loopback port, and beyond the loopback.
+//! Read access to a node's HTTP ports: in a secure cluster, on a keyless loopback port, and beyond the loopback.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};

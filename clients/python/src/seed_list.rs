@@ -11,7 +11,7 @@ use pyo3::prelude::*;
 
 use crate::errors::invalid;
 
-/// The size above which a file is no seed list. The crate reports that.
+/// The maximum size of a seed list, in bytes. The crate reports the error for a larger file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 const SEPARATORS: [char; 3] = [',', ';', '\t'];

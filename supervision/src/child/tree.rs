@@ -158,7 +158,7 @@ impl Tree {
     async fn ended(&mut self) {
         self.wait_until(|link| link.has_ended).await;
         if !self.link.has_ended {
-            // The wrapper cannot tell the orphans of the command from its other children, so it kills them all.
+            // The wrapper cannot distinguish the command's orphans from its other children, so it kills them all.
             (self.reaper.command, self.reaper.status) =
                 (self.link.command, self.reaper.status.or(self.link.status));
             while !self.reaper.reap() {
