@@ -9,7 +9,6 @@ mod failures;
 mod leases;
 mod member;
 mod metrics;
-mod older_cluster;
 mod outages;
 mod secure;
 mod seeds;

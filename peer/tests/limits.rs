@@ -11,8 +11,8 @@ use coterie_common::wire::message::{
     Cause, CloseReason, ClusterId, LinkMessage, Registration, Roster, Rumor, RumorId, SessionMessage,
 };
 use coterie_common::{
-    Address, Change, Epoch, Event, Finding, HostEvidence, Incarnation, Instant, Member, MemberId, Message,
-    RunId, Tags, Wire,
+    Address, Build, Change, Epoch, Event, Finding, HostEvidence, Incarnation, Instant, Member, MemberId,
+    Message, RunId, Tags, Version, Wire,
 };
 use coterie_peer::core::{Config, ConnectionId, Effect, Input, Peer, SeedSlot};
 
@@ -32,8 +32,13 @@ fn member_among(count: usize) -> Peer {
     let seed = SeedSlot(0);
     peer.step(Instant::START, Input::Start);
     peer.step(Instant::START, Input::SessionUp { seed });
-    let handshake = Message::Session(SessionMessage::Cluster(Some(ClusterId([1; 16]))));
-    peer.step(Instant::START, Input::Session { seed, message: handshake });
+    for message in [
+        Message::Versions(Build::own(Version::LATEST)),
+        Message::Session(SessionMessage::Cluster(Some(ClusterId([1; 16])))),
+        Message::Session(SessionMessage::ClusterVersion(Version::LATEST)),
+    ] {
+        peer.step(Instant::START, Input::Session { seed, message });
+    }
     let member = |number| Member {
         id: id(number),
         life: if number == 0 { peer.run_id() } else { RunId::NONE },

@@ -211,18 +211,6 @@ class SeedFaultTest(FaultTest):
         evidence = await asyncio.to_thread(nodes.ask, "explain", death.member.address, "--config", str(nodes.config))
         self.assertIn(member.address, evidence)
 
-    async def test_member_gains_features_when_seed_is_upgraded(self):
-        nodes = self.nodes(1, seed_options=("--max-cluster-version", "3"))
-        member = await self.join(nodes.seeds)
-        own, seed = member.id(), nodes.running[0]
-        nodes.restart(seed, without=("--max-cluster-version", "3"))
-        await member.set_tags({"role": "worker"}, DEADLINE)
-        with self.assertRaisesRegex(coterie.UnsupportedError, "coterie upgrade"):
-            await member.register(web("a"))
-        await asyncio.to_thread(nodes.ask, "upgrade", "--config", str(nodes.config))
-        await member.register(web("a"))
-        self.assertEqual(member.id(), own)
-
     async def test_member_uses_added_seeds(self):
         nodes = self.nodes(1, seed_options=("--lease", "1s"))
         member = await self.join(nodes.seeds)

@@ -177,28 +177,15 @@ class InterfaceTest(ClusterTest):
 
 
 class SeedFaultTest(FaultTest):
-    async def test_instance_waits_for_newer_seeds_and_the_upgrade(self):
-        nodes = self.nodes(1, seed_options=("--max-cluster-version", "4"))
-        member, (seed,) = await self.join(nodes.seeds), nodes.running
-        with self.assertRaisesRegex(coterie.UnsupportedError, "version 5"):
-            await member.register(CANARY, DEADLINE)
-        nodes.restart(seed, without=("--max-cluster-version", "4"))
-        await member.set_tags({"session": "new"}, DEADLINE)
-        with self.assertRaisesRegex(coterie.UnsupportedError, "coterie upgrade"):
-            await member.register(CANARY, DEADLINE)
-        await asyncio.to_thread(nodes.ask, "upgrade")
-        await until(lambda: member.catalog().endpoints("web") == [Endpoint(member.id(), CANARY)], "the instance")
-
     async def test_changes_of_single_instances_reach_a_reader(self):
-        for options in ((), ("--max-cluster-version", "5")):
-            nodes = self.nodes(1, seed_options=options)
-            member, reader = await self.join(nodes.seeds), await self.join(nodes.seeds)
-            await asyncio.gather(*(member.register(web(name), DEADLINE) for name in "xyé"))
-            await member.register(CANARY, DEADLINE)
-            await member.set_instance_health("y", "unhealthy", DEADLINE)
-            await member.deregister("é", DEADLINE)
-            expected = [Endpoint(member.id(), it) for it in (CANARY, web("x"), web("y", health="unhealthy"))]
-            await until(lambda it=reader, shown=expected: it.catalog().endpoints("web") == shown, "the changes")
+        nodes = self.nodes(1)
+        member, reader = await self.join(nodes.seeds), await self.join(nodes.seeds)
+        await asyncio.gather(*(member.register(web(name), DEADLINE) for name in "xyé"))
+        await member.register(CANARY, DEADLINE)
+        await member.set_instance_health("y", "unhealthy", DEADLINE)
+        await member.deregister("é", DEADLINE)
+        expected = [Endpoint(member.id(), it) for it in (CANARY, web("x"), web("y", health="unhealthy"))]
+        await until(lambda: reader.catalog().endpoints("web") == expected, "the changes")
 
     async def test_recovery_and_restore_take_no_instance_out_of_the_catalog(self):
         nodes = self.nodes(1)

@@ -157,17 +157,6 @@ class ReasonTest(OperatorTest):
         self.assertNotIn("secret", history)
 
 
-class ReasonInOlderClusterTest(OperatorTest):
-    seed_options = ("--max-cluster-version", "5")
-
-    async def test_health_is_committed_without_its_reason(self):
-        member = await self.member()
-        await member.register(WEB)
-        await member.set_instance_health("web", "unhealthy", reason="db: timeout")
-        instance = member.catalog().endpoints("web")[0].instance
-        self.assertEqual((instance.health, instance.reason), ("unhealthy", None))
-
-
 class RenewalTest(OperatorTest):
     is_secure = True
 

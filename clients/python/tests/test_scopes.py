@@ -12,10 +12,6 @@ SCOPE = "--service web --service a-* --election a-* --shard-group a-* --tag team
 FIXED = "the token fixes the tag team=a, so it cannot be changed or removed"
 NO_DB = "the token does not allow service db; it allows web, a-*"
 NO_ROLE = "the token does not allow the tag role=db; it allows role=a-*, team=a"
-OLD_SEED = (
-    "scoped and read-only tokens need cluster version 5, which the seeds do not support; "
-    "install a newer release on them and run `coterie upgrade`"
-)
 
 
 def over_quota(subject, quota):
@@ -130,13 +126,6 @@ class ScopeTest(FaultTest):
         await self.join(self.cluster.seeds, token=scoped)
         with self.assertRaisesRegex(coterie.DeadlineError, over_quota("another member", "members=1")):
             await coterie.aio.join(seeds=self.cluster.seeds, token=scoped, timeout=10)
-
-    async def test_older_seed_is_named_even_if_it_needs_no_token(self):
-        for version in ("3", "4"):
-            nodes = self.nodes(1, is_secure=True, seed_options=("--max-cluster-version", version, "--admit", "open"))
-            with self.assertRaises(ValueError) as raised:
-                await self.join(nodes.seeds, token=nodes.sign(SCOPE))
-            self.assertIn(OLD_SEED, str(raised.exception))
 
     def test_blocking_member_raises_the_same_errors(self):
         with coterie.join(seeds=self.cluster.seeds, token=self.cluster.sign(SCOPE), timeout=DEADLINE) as member:

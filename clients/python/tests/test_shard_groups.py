@@ -198,25 +198,3 @@ class AsyncioTest(FaultTest):
             nodes.restart(seed, without=recovery)
             self.assertEqual(await recovered.lost(DEADLINE), "cluster_changed")
             await self.assert_granted_again(candidacy, recovered)
-
-    async def assert_groups_need_upgrade(self, version, *options):
-        limit = ("--max-cluster-version", version)
-        nodes = self.nodes(1, seed_options=(*limit, *options))
-        member = await self.join(nodes.seeds)
-        with self.assertRaisesRegex(coterie.UnsupportedError, "version 5, which the seeds do not support; install"):
-            await member.shard_group("jobs", 1).join(DEADLINE)
-        nodes.restart(nodes.running[0], without=limit)
-        await member.set_tags({"session": "new"}, DEADLINE)
-        with self.assertRaisesRegex(coterie.UnsupportedError, "need cluster version 5.* run `coterie upgrade`"):
-            await member.shard_group("jobs", 1).join(DEADLINE)
-        await asyncio.to_thread(nodes.ask, "upgrade")
-        # The member learns of the upgrade before it learns of a later commit.
-        await member.set_tags({"version": "new"}, DEADLINE)
-        async with await (await member.shard_group("jobs", 1).join(DEADLINE)).next(DEADLINE) as shard:
-            self.assertEqual(shard.id, member.id())
-
-    async def test_cluster_of_version_4_needs_an_upgrade(self):
-        await self.assert_groups_need_upgrade("4")
-
-    async def test_cluster_of_version_3_with_leases_needs_an_upgrade(self):
-        await self.assert_groups_need_upgrade("3", "--lease", "60s")

@@ -178,6 +178,11 @@ impl Log {
         self.queue_index += u64::from(self.queue != before);
         if self.queue.first() != before.first() {
             self.leaders_epoch = self.queue_index;
+            if let Some((next, former)) = self.queue.first_mut().zip(before.first())
+                && next.2 <= former.2
+            {
+                next.2 = self.queue_index;
+            }
         }
     }
 

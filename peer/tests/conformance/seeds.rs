@@ -9,7 +9,7 @@ use coterie_common::wire::message::{
     CloseReason, ContentDigest, Joiner, Lease, LogPosition, MarkCount, OwnAction, Registration, SeedId,
     SeedMetrics, SeedStatus, SessionMessage, SilenceMessage, TransferMessage,
 };
-use coterie_common::{Address, Build, Epoch, MemberId, Message, RejectReason, RunId, Version};
+use coterie_common::{Address, Epoch, MemberId, Message, RejectReason, RunId, Version};
 use coterie_peer::core::{Input, SeedSlot};
 
 use super::Step;
@@ -30,6 +30,7 @@ struct Session {
     seed: u16,
     member: Option<MemberId>,
     sent_epoch: Option<Epoch>,
+    has_version: bool,
     has_topic: bool,
     holds_view: bool,
     offered: Option<MemberId>,
@@ -140,6 +141,7 @@ impl Seeds {
                     seed,
                     member: None,
                     sent_epoch: None,
+                    has_version: false,
                     has_topic: false,
                     holds_view: false,
                     offered: None,
@@ -211,9 +213,6 @@ impl Seeds {
             return;
         }
         match message {
-            Message::Versions(_) if self.seed(slot).start.has("version-4") => {
-                self.send_frame(slot, Message::Versions(Build::own(Version::FOURTH)));
-            }
             Message::Versions(_) => self.send_frame(slot, message),
             Message::Ping { nonce } => self.handle_ping(slot, nonce),
             Message::Session(request) if self.seed(slot).log != "empty" => self.handle_request(slot, request),
@@ -224,8 +223,10 @@ impl Seeds {
     fn handle_ping(&mut self, slot: SeedSlot, nonce: u64) {
         let Session { seed, member, .. } = self.sessions[&slot];
         let (address, ready) = (address(SEED_PORTS + seed), self.seed(slot).has_quorum);
-        let version = if self.seed(slot).start.has("version-6") { Version::SIXTH } else { Version::FIFTH };
-        self.send(slot, [SessionMessage::ClusterVersion(version)]);
+        let has_cluster = self.seed(slot).log != "empty";
+        if has_cluster && !std::mem::replace(&mut self.sessions.get_mut(&slot).unwrap().has_version, true) {
+            self.send(slot, [SessionMessage::ClusterVersion(Version::LATEST)]);
+        }
         self.send_frame(slot, Message::Pong { nonce, address, run_id: None, incarnation: None, ready });
         if let Some(log) = self.logs.get(&self.seed(slot).log).filter(|log| log.has_leases) {
             let granted = member.filter(|id| log.get(*id).is_some()).map(|id| id.incarnation);

@@ -1,6 +1,7 @@
 //! Parses script commands into the messages that neighbours and seeds send to the peer.
 
 use coterie_common::state::record::RecordKind;
+use coterie_common::wire::message::{Head, OriginSummary, Span, SyncMessage};
 use coterie_common::{Change, Event};
 
 use super::*;
@@ -58,6 +59,9 @@ impl Player {
                 } else {
                     LinkMessage::Recent(ids)
                 })
+            }
+            "summary" | "request" | "confirmed" => {
+                Message::Link(LinkMessage::Sync(parse_sync_message(words)))
             }
             "suspects" | "votes" | "undecided" => Message::Link(parse_jury_message(words)),
             "rtt-request" => Message::Link(LinkMessage::RoundTripRequest(address(words.at(1)))),
@@ -126,7 +130,9 @@ impl Player {
         Message::Session(match words.at(0) {
             "ping" => return Message::Ping { nonce: number(words.at(1)) },
             "close" => return Message::Close(close_reason(words.at(1))),
+            "versions" if words.at(1) == "own" => return own_versions(),
             "versions" => return Message::Versions(build(words.at(1))),
+            "cluster-version" if words.at(1) == "latest" => SessionMessage::ClusterVersion(Version::LATEST),
             "cluster-version" => SessionMessage::ClusterVersion(version(words.at(1))),
             "session-timeout" => SessionMessage::SilenceMax(duration(words.at(1))),
             "is-leader" => SessionMessage::Leads(words.at(1) == "true"),
@@ -257,6 +263,20 @@ impl Player {
             other => panic!("unknown seed message {other:?}"),
         })
     }
+}
+
+/// Parses a message of the repair. The sender of a summary holds every broadcast that the origin has stated.
+fn parse_sync_message(words: Words<'_>) -> SyncMessage {
+    if words.at(0) == "confirmed" {
+        return SyncMessage::Confirmed(number(words.at(1)));
+    }
+    let (low, high) = words.at(2).split_once('-').unwrap_or_else(|| panic!("expected LOW-HIGH"));
+    let (origin, span) = (id(words.at(1)), Span { low: number(low), high: number(high) });
+    if words.at(0) == "request" {
+        return SyncMessage::Request { origin, spans: vec![span] };
+    }
+    let head = Some(Head::new(origin, span, None));
+    SyncMessage::Summary(vec![OriginSummary { origin, head, held: Some(span), expired: None }])
 }
 
 fn parse_jury_message(words: Words<'_>) -> LinkMessage {

@@ -9,19 +9,20 @@
 //!                                    handshake=100ms delays each handshake answer (default 0)
 //! at 3s | wait | stalled until 3s    advance to a time; to the next deadline; to a time, with the process stalled
 //! s0 up | s0 down | s0 changes 5..7 died=6002#3@7 | ...          input on a seed's session
-//! s0 versions 1-2 | s0 cluster-version 2 | c1 versions 3-4       versions; the peer needs max-version=2 (default 1)
+//! s0 versions 200-201 | c1 versions 1-7 | s0 cluster-version latest      statements of versions
 //! c1 hello 6002#3 | c1 json gossip 6005 hello | c1 ended | ...   input on a connection
 //! dialled 6002 c1 | refused 6002 | unreachable 6002              the result of a dial
 //! probed 6002#3 silent | 6004 votes 6002#3 dead                  the result of a probe; of a vote request
 //! token-read 2 | token-read none     the number of the token in the file; the peer needs token-file=1
 //! token-read invalid                 the file exists but has no token
 //! c1 signed-by 6002#3 6003#4.1 text  a rumor of 6003#4 with the signature of 6002#3; the peer needs signs=yes
+//! c1 summary 6003#4 1-2 | c1 request 6003#4 1-2 | c1 confirmed 2         the repair of numbered broadcasts
 //! counter gossip_forged              shows a counter
 //! campaign 1 jobs | resign 1         the application starts or ends the campaign with that ID
 //! fail 1                             the application ends that campaign as a failure
 //! candidacy 1 join | s0 shards ...   shard groups; see `shards`
 //! lease-expired 1                    the application finds the lease of that campaign expired
-//! set-services web:80,api:81:unhealthy draining                  the application's services; needs max-version=4
+//! set-services web:80,api:81:unhealthy draining                  the application's services
 //! s0 catalog 9 & 6002#3 sequence=1 web:80 | s0 services-rejected 2 limit ...     services for the next view message
 //! services                           shows the catalog, and whether this peer's own services are committed
 //! set-instances web:80 | s0 tolerance-updated 5 | ...            the other records; see `records`
@@ -29,12 +30,18 @@
 //! s0 scope service=api election=b-* fixed=team:b allow=zone:*    the scope of the next admission
 //! s0 services-refused 2 web limit ... | s0 campaigns-refused 2 1 limit ...       one refused service or campaign
 //! moved 6009                         the peer now listens at that address
-//! s0 leaders 9 jobs=6001#5.1@8 needs-lease                       the leaders at an epoch; the peer needs max-version=3
+//! s0 leaders 9 jobs=6001#5.1@8 needs-lease                       the leaders at an epoch
 //! s0 campaigns-updated 2 | s0 campaigns-rejected 2 limit ...     the answer to the update with that sequence number
 //! ```
-//! The trace omits four kinds of automatic answer. A seed answers pings until `mute s0`. A neighbour answers pings
-//! after `auto-pong c1`. A seed answers reads with the peer's own view until `s0 scripted-reads`. After
-//! `s0 auto-versions`, a seed states the peer's own versions on each new session, before its cluster ID.
+//! The trace omits the requests that get an automatic answer:
+//!
+//! - A seed answers pings until `mute s0`. A neighbour answers pings after `auto-pong c1`.
+//! - A seed answers reads with the peer's own view until `s0 scripted-reads`.
+//! - A seed states its range on each session, and the cluster version before its first pong, until
+//!   `s0 scripted-versions`. A native neighbour states its range before a `hello` that lacks `without-versions`.
+//! - Before `s0 admitted`, the seed makes the peer fetch the whole view, unless the script has done that.
+//!
+//! Until `show-routine`, it also omits the peer's statements of its range, `hold` and `view-digest`.
 
 mod input;
 mod records;
@@ -50,7 +57,9 @@ use coterie_common::wire::message::{
     CloseReason, ClusterId, ContentDigest, Lease, LinkMessage, Registration, Relay, Roster, Rumor, RumorId,
     SeedId, SessionMessage, TransferMessage,
 };
-use coterie_common::{Address, Epoch, Incarnation, Instant, Member, Message, RunId, Timeouts, Wire};
+use coterie_common::{
+    Address, Build, Epoch, Incarnation, Instant, Member, Message, RunId, Timeouts, Version, Wire,
+};
 use coterie_peer::core::{
     CampaignId, Config, ConnectionId, DialFailure, Effect, Input, OverlayKind, Peer, SeedSlot,
 };
@@ -95,8 +104,13 @@ struct Player {
     unready_seeds: BTreeSet<usize>,
     /// The seeds whose answers to reads are in the script. The others answer with the peer's own view.
     scripted_reads: BTreeSet<usize>,
-    /// The seeds that answer the peer's versions with the same range. The others' versions are in the script.
-    echoing_versions: BTreeSet<usize>,
+    /// The seeds whose statements of versions are in the script. The others state the latest version.
+    scripted_versions: BTreeSet<usize>,
+    /// The seeds that have stated the cluster version on their current session.
+    stated_seeds: BTreeSet<usize>,
+    /// The last fetch of an admission on each current session, until the script answers it.
+    fetches: BTreeMap<usize, Option<Epoch>>,
+    shows_routine: bool,
     shows_claims: bool,
 }
 
@@ -115,7 +129,10 @@ impl Player {
             recovered_seeds: BTreeSet::new(),
             unready_seeds: BTreeSet::new(),
             scripted_reads: BTreeSet::new(),
-            echoing_versions: BTreeSet::new(),
+            scripted_versions: BTreeSet::new(),
+            stated_seeds: BTreeSet::new(),
+            fetches: BTreeMap::new(),
+            shows_routine: false,
             shows_claims: false,
         }
     }
@@ -142,7 +159,7 @@ impl Player {
             pause_tolerance: words.key("tolerance").map_or(Duration::ZERO, duration),
             token_file: words.key("token-file").map(|_| "join.token".into()),
             signs: words.key("signs").is_some(),
-            max_version: version(words.key("max-version").unwrap_or("1")),
+            max_version: Version::LATEST,
             patience: Timeouts::default(),
             join_timeout: words.key("join-timeout").map(duration),
             started: STARTED,
@@ -165,16 +182,27 @@ impl Player {
             for effect in effects {
                 let input = match effect {
                     Effect::OpenSession { seed, .. } => Input::SessionUp { seed },
+                    Effect::SendToSeed { seed, message: Message::Versions(_) } => {
+                        Input::Session { seed, message: own_versions() }
+                    }
+                    Effect::SendToSeed { seed, message: Message::Ping { .. } }
+                        if self.stated_seeds.insert(seed.0) =>
+                    {
+                        from_seed(seed, SessionMessage::ClusterVersion(Version::LATEST))
+                    }
+                    Effect::SendToSeed { seed, message: Message::Session(SessionMessage::Register(_)) } => {
+                        from_seed(seed, SessionMessage::Transfer(TransferMessage::Offer))
+                    }
                     Effect::SendToSeed { seed, message: Message::Session(SessionMessage::Cluster(_)) } => {
                         let handshake = SessionMessage::Cluster(cluster("abab"));
                         Input::Session { seed, message: Message::Session(handshake) }
                     }
                     Effect::SendToSeed {
                         seed,
-                        message: Message::Session(SessionMessage::Register(joiner)),
+                        message: Message::Session(SessionMessage::Transfer(TransferMessage::Fetch(_))),
                     } => {
                         let own = members.last_mut().unwrap_or_else(|| panic!("no members"));
-                        Arc::make_mut(own).life = joiner.run_id;
+                        Arc::make_mut(own).life = self.core.run_id();
                         let roster =
                             Roster { epoch, members: members.iter().map(|m| (m.clone(), 0)).collect() };
                         let registration = Registration::Admitted { incarnation, roster: roster.into() };
@@ -217,6 +245,8 @@ impl Player {
             let connection = ConnectionId(u64::from(address.port()) % 1000);
             if member.wire == Wire::Native {
                 natives.push(connection);
+                self.core
+                    .step(self.now, Input::Frame { connection, wire: Wire::Native, message: own_versions() });
             } else if self.core.neighbours().any(|n| n == member.id) {
                 continue;
             }
@@ -259,9 +289,24 @@ impl Player {
     fn step(&mut self, input: Input) -> Vec<String> {
         let mut lines = Vec::new();
         let mut answers = Vec::new();
+        if let Input::SessionUp { seed } = &input {
+            self.stated_seeds.remove(&seed.0);
+            self.fetches.remove(&seed.0);
+        }
         let effects = self.core.step(self.now, input);
         self.core.verify();
         for effect in effects {
+            match &effect {
+                Effect::SendToSeed { seed, message: Message::Ping { .. } } if self.states_version(*seed) => {
+                    self.stated_seeds.insert(seed.0);
+                    answers.push(from_seed(*seed, SessionMessage::ClusterVersion(Version::LATEST)));
+                }
+                Effect::SendToSeed {
+                    seed,
+                    message: Message::Session(SessionMessage::Transfer(TransferMessage::Fetch(epoch))),
+                } => _ = self.fetches.insert(seed.0, *epoch),
+                _ => {}
+            }
             let answer = match &effect {
                 Effect::SendToSeed { seed, message: Message::Session(SessionMessage::Cluster(own)) } => {
                     let cluster = self.clusters.get(&seed.0).copied().unwrap_or(cluster("abab"));
@@ -282,10 +327,10 @@ impl Player {
                     self.answer_read(request)
                         .map(|answer| Input::Session { seed: *seed, message: Message::Session(answer) })
                 }
-                Effect::SendToSeed { seed, message: message @ Message::Versions(_) }
-                    if self.echoing_versions.contains(&seed.0) =>
+                Effect::SendToSeed { seed, message: Message::Versions(_) }
+                    if !self.scripted_versions.contains(&seed.0) =>
                 {
-                    Some(Input::Session { seed: *seed, message: message.clone() })
+                    Some(Input::Session { seed: *seed, message: own_versions() })
                 }
                 Effect::SendToSeed { seed, message: Message::Ping { nonce } }
                     if !self.silent_seeds.contains(&seed.0) =>
@@ -314,6 +359,7 @@ impl Player {
             match answer {
                 Some(answer) => answers.push(answer),
                 None if matches!(effect, Effect::Sent(_)) => {}
+                None if is_routine(&effect) && !self.shows_routine => {}
                 None => lines.push(self.show(&effect)),
             }
         }
@@ -326,12 +372,38 @@ impl Player {
         lines
     }
 
+    /// Returns whether the next ping makes `seed` state the cluster version. A seed without a cluster has none.
+    fn states_version(&self, SeedSlot(seed): SeedSlot) -> bool {
+        let has_cluster = self.clusters.get(&seed).is_none_or(Option::is_some);
+        let exceptions = [&self.stated_seeds, &self.scripted_versions, &self.silent_seeds];
+        has_cluster && !exceptions.iter().any(|seeds| seeds.contains(&seed))
+    }
+
+    /// Makes the peer fetch its admission with the whole view, unless the script has done that. Omits the fetches.
+    fn offer_whole_view(&mut self, seed: SeedSlot, incarnation: &str) -> Vec<String> {
+        let mut lines = Vec::new();
+        if !self.fetches.contains_key(&seed.0) {
+            lines.extend(self.step(from_seed(seed, SessionMessage::Transfer(TransferMessage::Offer))));
+        }
+        if let Some(Some(_)) = self.fetches.get(&seed.0) {
+            let message = self.parse_session_message(Words(&["resumed", incarnation, "differs"]));
+            lines.extend(self.step(Input::Session { seed, message }));
+        }
+        self.fetches.remove(&seed.0);
+        lines.retain(|line| !line.starts_with(&format!("send s{} fetch", seed.0)));
+        lines
+    }
+
     /// Returns the answer of a seed that has the same view as the peer, if `request` is a read.
     fn answer_read(&self, request: &SessionMessage) -> Option<SessionMessage> {
         let view = self.core.view();
         match request {
             SessionMessage::Confirm(member) => {
                 Some(SessionMessage::Confirmed { member: *member, epoch: view.epoch, is_member: true })
+            }
+            SessionMessage::Transfer(TransferMessage::DigestRequest) => {
+                let digest = ContentDigest::of(view, self.core.catalog()?);
+                Some(SessionMessage::Transfer(TransferMessage::Digest(digest)))
             }
             SessionMessage::ListRequest { .. } => {
                 let members = view.members().map(|member| (Arc::clone(member), 0)).collect();
@@ -355,8 +427,8 @@ impl Player {
                 self.scripted_reads.insert(seed.0);
                 None
             }
-            "auto-versions" => {
-                self.echoing_versions.insert(seed.0);
+            "scripted-versions" => {
+                self.scripted_versions.insert(seed.0);
                 None
             }
             "not-ready" => {
@@ -373,6 +445,27 @@ impl Player {
             _ => Some(Input::Session { seed, message: self.parse_session_message(words) }),
         }
     }
+}
+
+fn from_seed(seed: SeedSlot, message: SessionMessage) -> Input {
+    Input::Session { seed, message: Message::Session(message) }
+}
+
+/// Returns the statement of a node of the peer's own release.
+fn own_versions() -> Message {
+    Message::Versions(Build::own(Version::LATEST))
+}
+
+/// Returns whether `effect` is a part of every handshake, registration or quiet session.
+fn is_routine(effect: &Effect) -> bool {
+    let (Effect::Send { message, .. } | Effect::SendToSeed { message, .. }) = effect else { return false };
+    matches!(
+        message,
+        Message::Versions(_)
+            | Message::Session(
+                SessionMessage::Transfer(TransferMessage::Hold) | SessionMessage::ViewDigest(_)
+            )
+    )
 }
 
 /// Formats the peer's catalog, and the outcome of its own advertisement.
@@ -404,6 +497,17 @@ impl script::Player for Player {
         let words = Words(&words);
         let first = words.at(0);
         let numbered = |letter: char| first.strip_prefix(letter).and_then(|n| n.parse::<u64>().ok());
+        let mut lines = Vec::new();
+        match (numbered('s'), numbered('c'), words.0.get(1).copied()) {
+            (Some(seed), _, Some("admitted")) => {
+                lines = self.offer_whole_view(SeedSlot(seed as usize), words.at(2));
+            }
+            (_, Some(connection), Some("hello")) if !words.has("without-versions") => {
+                let connection = ConnectionId(connection);
+                lines = self.step(Input::Frame { connection, wire: Wire::Native, message: own_versions() });
+            }
+            _ => {}
+        }
         let input = match (first, numbered('s'), numbered('c')) {
             (_, Some(seed), _) => match self.parse_seed_command(SeedSlot(seed as usize), words.from(1)) {
                 Some(input) => input,
@@ -458,6 +562,10 @@ impl script::Player for Player {
                 self.shows_claims = true;
                 return Vec::new();
             }
+            ("show-routine", ..) => {
+                self.shows_routine = true;
+                return Vec::new();
+            }
             ("service-call", ..) => {
                 return vec![format!("{:?}", self.core.service_outcomes().of(number(words.at(1)), None))];
             }
@@ -496,7 +604,8 @@ impl script::Player for Player {
             }
             (other, ..) => panic!("unknown command {other:?}"),
         };
-        self.step(input)
+        lines.extend(self.step(input));
+        lines
     }
 }
 

@@ -3,7 +3,7 @@
 //! ```text
 //! set-services web:80:unhealthy reason=web:timeout cause=deploy      the notes of an advertisement
 //! service-call 1                     shows the result of the first `set-services`, or of a call that repeats it
-//! set-instances web:80,x_y:81 cause=deploy | set-instances none      the application's instances; needs max-version=5
+//! set-instances web:80,x_y:81 cause=deploy | set-instances none      the application's instances
 //! s0 instances 6001#5 2 web:80       a member's instances with their sequence number, for the next catalog
 //! instances                          shows the errors of this peer's instances, if the seeds have decided
 //! s0 instances-updated 2 | s0 instances-updated 2 refused 0 limit ... | s0 instances-updated 2 rejected limit ...

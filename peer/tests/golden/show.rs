@@ -1,9 +1,10 @@
 //! Formats each effect of the peer as one line of a script.
 
 use coterie_common::wire::message::{
-    CloseReason, LinkMessage, ProblemMessage, Relay, RumorId, SessionMessage,
+    CloseReason, LinkMessage, OriginSummary, ProblemMessage, Relay, RumorId, SessionMessage, Span,
+    SyncMessage,
 };
-use coterie_common::{Message, RunId};
+use coterie_common::{Message, RunId, Version, VersionRange};
 use coterie_peer::core::{CampaignState, ConnectionId, Effect, SeedSlot};
 
 use super::Player;
@@ -33,7 +34,7 @@ impl Player {
     pub(super) fn show(&mut self, effect: &Effect) -> String {
         let connections =
             |all: &[ConnectionId]| all.iter().map(|c| format!("c{}", c.0)).collect::<Vec<_>>().join(",");
-        strip_host(&match effect {
+        let text = strip_host(&match effect {
             Effect::Send { to, message } => format!("send c{} {}", to.0, self.show_message(message)),
             Effect::SendMany { to, message } => {
                 format!("send {} {}", connections(to), self.show_message(message))
@@ -93,7 +94,9 @@ impl Player {
             Effect::TagsRejected { reason, .. } => format!("tags rejected: {reason}"),
             Effect::Exit(Ok(())) => "exit ok".to_owned(),
             Effect::Exit(Err(reason)) => format!("exit failed: {reason}"),
-        })
+        });
+        // A new version must not change the scripts.
+        text.replace(&format!("supports {}", VersionRange::up_to(Version::LATEST)), "supports OWN")
     }
 
     fn show_message(&mut self, message: &Message) -> String {
@@ -108,7 +111,7 @@ impl Player {
             }
             Message::Close(CloseReason::Ended(epoch)) => format!("close ended={epoch}"),
             Message::Close(reason) => format!("close {reason}"),
-            Message::Versions(build) => format!("versions {}", build.versions),
+            Message::Versions(build) => format!("supports {}", build.versions),
             Message::Link(message) => self.show_link(message),
             Message::Session(message) => self.show_session(message),
             Message::ConfirmedAt { at, .. } => {
@@ -132,7 +135,7 @@ impl Player {
                 let via = rumor.via.as_ref().map_or(String::new(), |via| format!(" via={via}"));
                 format!("gossip {name}{via} {:?}", String::from_utf8_lossy(&rumor.content))
             }
-            LinkMessage::Sync(message) => format!("sync {message:?}"),
+            LinkMessage::Sync(message) => self.show_sync(message),
             LinkMessage::Recent(ids) => format!("recent [{}]", self.show_rumors(ids)),
             LinkMessage::Want(ids) => format!("want [{}]", self.show_rumors(ids)),
             LinkMessage::SuspectRequest { suspect, cause, requester, .. } => {
@@ -152,6 +155,31 @@ impl Player {
             LinkMessage::SuspectResponse { suspect, alive, responder } => {
                 format!("votes {suspect} {} by {responder}", if *alive { "alive" } else { "dead" })
             }
+        }
+    }
+
+    fn show_sync(&mut self, message: &SyncMessage) -> String {
+        let show = |span: &Span| format!("{}-{}", span.low, span.high);
+        match message {
+            SyncMessage::Rumor { rumor, age_ms } => {
+                format!("{} age={age_ms}ms", self.show_link(&LinkMessage::Gossip(rumor.clone())))
+            }
+            SyncMessage::Summary(entries) => {
+                let show_entry = |OriginSummary { origin, head, held, expired }: &OriginSummary| {
+                    let sent = head.as_ref().map_or_default(|it| format!(" sent={}", show(&it.sent)));
+                    let held = held.as_ref().map_or_default(|it| format!(" held={}", show(it)));
+                    let expired = expired.map_or_default(|it| format!(" expired={}", it.sequence));
+                    format!("{origin}{sent}{held}{expired}")
+                };
+                format!("summary {}", entries.iter().map(show_entry).collect::<Vec<_>>().join(", "))
+            }
+            SyncMessage::Request { origin, spans } => {
+                format!("request {origin} {}", spans.iter().map(show).collect::<Vec<_>>().join(","))
+            }
+            SyncMessage::Served { origin, span } => format!("served {origin} {}", show(span)),
+            SyncMessage::Confirm(span) => format!("confirm {}", show(span)),
+            SyncMessage::Confirmed(number) => format!("confirmed {number}"),
+            SyncMessage::Begin => panic!("a peer must not send {message:?}"),
         }
     }
 

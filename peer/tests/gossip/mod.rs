@@ -3,7 +3,7 @@
 mod network;
 
 use coterie_common::wire::message::{Expired, Head, LinkMessage, OriginSummary, Span, SyncMessage};
-use coterie_common::{Message, Version, Wire};
+use coterie_common::{Message, Wire};
 use coterie_peer::core::MissCause::{Rejoined, Unrepaired, Unverifiable};
 use coterie_peer::core::{ConnectionId, Input};
 
@@ -156,17 +156,14 @@ fn sender_that_a_whole_view_skips_raises_a_notice() {
 
 #[test]
 fn sender_that_left_before_the_join_is_neither_forged_nor_missed() {
-    for (version, unknown) in [(Version::FIFTH, Some(&3)), (Version::SIXTH, None)] {
-        let mut network = Network::chain(2);
-        network.broadcast(0, 3, 10);
-        network.input(0, Input::Stop);
-        network.config.max_version = version;
-        let late = network.join(&[1]);
-        network.run(40);
-        assert_complete(&network, late, []);
-        let counters = network.nodes[late].core.counters();
-        assert_eq!((counters.get("gossip_forged"), counters.get("gossip_unknown_origin")), (None, unknown));
-    }
+    let mut network = Network::chain(2);
+    network.broadcast(0, 3, 10);
+    network.input(0, Input::Stop);
+    let late = network.join(&[1]);
+    network.run(40);
+    assert_complete(&network, late, []);
+    let counters = network.nodes[late].core.counters();
+    assert_eq!((counters.get("gossip_forged"), counters.get("gossip_unknown_origin")), (None, None));
 }
 
 #[test]
@@ -179,19 +176,6 @@ fn only_messages_above_64_kib_reach_each_peer_once() {
         network.run(10);
         assert_eq!((0..4).map(|index| copies(&network, index)).eq([0, 3, 3, 3]), is_once);
     }
-}
-
-#[test]
-fn older_peer_relays_large_messages_and_gets_no_new_frames() {
-    let mut network = Network::chain(2);
-    network.config.max_version = Version::FIFTH;
-    let older = network.join(&[1]);
-    network.config.max_version = Version::SIXTH;
-    let behind = network.join(&[older]);
-    network.broadcast(0, 2, MIB);
-    network.run(40);
-    assert_complete(&network, behind, 1..=2);
-    assert!(network.nodes[older].frames.iter().all(|frame| frame.version() == Version::FIRST));
 }
 
 #[test]
@@ -276,19 +260,6 @@ fn leave_warns_after_five_seconds_without_a_confirmation() {
         network.nodes[0].warnings,
         ["leaving although no neighbour has confirmed 2 of this peer's broadcasts; they may be lost"]
     );
-}
-
-#[test]
-fn leave_among_older_neighbours_warns_only_just_after_a_broadcast() {
-    for (seconds, warnings) in [(4, 1), (5, 0)] {
-        let mut network = Network::chain(1);
-        network.config.max_version = Version::FIFTH;
-        network.join(&[0]);
-        network.broadcast(0, 1, 10);
-        network.run(seconds);
-        network.input(0, Input::Stop);
-        assert_eq!((network.nodes[0].has_exited, network.nodes[0].warnings.len()), (true, warnings));
-    }
 }
 
 #[test]

@@ -9,7 +9,8 @@ use coterie_common::wire::message::{
     ClusterId, LinkMessage, OwnAction, Registration, Roster, SessionMessage, SyncMessage,
 };
 use coterie_common::{
-    Address, Change, Epoch, Event, Incarnation, Instant, Member, MemberId, Message, Wire, wire::codec,
+    Address, Change, Epoch, Event, Incarnation, Instant, Member, MemberId, Message, Version, Wire,
+    wire::codec,
 };
 use coterie_peer::core::{Config, ConnectionId, DialFailure, Effect, Input, MissCause, Peer, SeedSlot};
 
@@ -179,7 +180,9 @@ impl Network {
                 let message = Message::Pong { nonce, address, run_id: None, incarnation: None, ready: true };
                 Input::Session { seed: SeedSlot(0), message }
             }
+            Message::Versions(_) => Input::Session { seed: SeedSlot(0), message },
             Message::Session(SessionMessage::Cluster(_)) => {
+                self.queue.push_back((index, from_seed(SessionMessage::ClusterVersion(Version::LATEST))));
                 from_seed(SessionMessage::Cluster(Some(ClusterId([1; 16]))))
             }
             Message::Session(SessionMessage::Register(joiner)) => {

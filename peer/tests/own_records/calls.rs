@@ -9,12 +9,12 @@ use std::sync::Arc;
 use coterie_common::history::Claims;
 use coterie_common::wire::message::OwnRequest;
 use coterie_common::{
-    Advertisement, Feature, Instant, RejectReason, Service, ServiceError, ServiceInstance, find_instance,
+    Advertisement, Instant, RejectReason, Service, ServiceError, ServiceInstance, find_instance,
 };
 use coterie_peer::core::{CandidacyEvent, CandidacyId, CandidacyRequest, Input, Peer, ServiceNotes};
 
 use super::Kind;
-use super::seeds::{FORBIDDEN, NEEDS_VERSION_6, Seeds, TOO_LARGE, identify};
+use super::seeds::{FORBIDDEN, Seeds, TOO_LARGE, identify};
 
 #[derive(Clone, Debug)]
 pub(super) struct Call {
@@ -44,8 +44,6 @@ pub(super) struct Calls {
     revisions: BTreeMap<Kind, u64>,
     /// The number of calls that precede the first attempt of each update. The update contains them.
     sent: BTreeMap<(Kind, u64), u16>,
-    /// Whether the seeds have ever lacked cluster version 6.
-    was_basic: bool,
 }
 
 impl Calls {
@@ -113,7 +111,6 @@ impl Calls {
 
     /// Checks and ends the calls about services and instances that have an outcome.
     pub(super) fn check_outcomes(&mut self, peer: &Peer, seeds: &Seeds) {
-        self.was_basic |= !seeds.version.supports(Feature::ConsulFields);
         let instances = peer.instance_outcomes();
         let outcome_of = |call: &Call| match call.kind {
             Kind::Services => {
@@ -134,9 +131,6 @@ impl Calls {
                     port >= Some(call.number) || (is_removed && (port.is_none() || is_rejected))
                 }
                 Err(ServiceError::NotAllowed(_)) => call.item == FORBIDDEN,
-                Err(ServiceError::NeedsUpgrade(_)) => {
-                    is_rejected || (call.item == NEEDS_VERSION_6 && self.was_basic)
-                }
                 Err(_) => is_rejected,
             };
             assert!(is_own, "{call:?} has ended with {outcome:?}");
@@ -172,29 +166,23 @@ impl Calls {
 
     /// Checks that the seeds have each record that they can accept.
     pub(super) fn check_last_state(&self, seeds: &Seeds) {
-        let supports = |feature| seeds.version.supports(feature);
-        let expected = |kind| -> Vec<(&str, u16)> {
-            let is_accepted =
-                |item| item != FORBIDDEN && (item != NEEDS_VERSION_6 || supports(Feature::ConsulFields));
-            self.items(kind).filter(|(item, _)| is_accepted(*item)).collect()
-        };
-        if supports(Feature::Services) && !self.desired.contains_key(&(Kind::Services, TOO_LARGE)) {
+        let expected =
+            |kind| -> Vec<(&str, u16)> { self.items(kind).filter(|(item, _)| *item != FORBIDDEN).collect() };
+        if !self.desired.contains_key(&(Kind::Services, TOO_LARGE)) {
             let services = seeds.catalog.services.iter().flat_map(|it| &it.advertisement.services);
             let services: Vec<_> = services.map(|(name, service)| (name.as_str(), service.port)).collect();
             assert_eq!(services, expected(Kind::Services));
         }
-        if supports(Feature::Instances) {
-            let instances = seeds.catalog.instances.iter().flat_map(|it| &it.instances);
-            assert_eq!(
-                instances.map(|it| (it.id.as_str(), it.port)).collect::<Vec<_>>(),
-                expected(Kind::Instances)
-            );
-            let mut groups: Vec<_> = seeds.candidacies.1.iter().map(|it| it.group.clone()).collect();
-            groups.sort();
-            let desired = expected(Kind::Candidacies).into_iter().map(|(item, id)| format!("{item}-{id}"));
-            assert_eq!(groups, desired.collect::<Vec<_>>());
-        }
-        assert_eq!(seeds.has_tolerance, supports(Feature::PauseTolerance));
+        let instances = seeds.catalog.instances.iter().flat_map(|it| &it.instances);
+        assert_eq!(
+            instances.map(|it| (it.id.as_str(), it.port)).collect::<Vec<_>>(),
+            expected(Kind::Instances)
+        );
+        let mut groups: Vec<_> = seeds.candidacies.1.iter().map(|it| it.group.clone()).collect();
+        groups.sort();
+        let desired = expected(Kind::Candidacies).into_iter().map(|(item, id)| format!("{item}-{id}"));
+        assert_eq!(groups, desired.collect::<Vec<_>>());
+        assert!(seeds.has_tolerance);
     }
 }
 

@@ -22,7 +22,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 use calls::Calls;
-use seeds::{FORBIDDEN, NEEDS_VERSION_6, Push, Seeds, TOO_LARGE};
+use seeds::{FORBIDDEN, Push, Seeds, TOO_LARGE};
 
 const SEED: SeedSlot = SeedSlot(0);
 
@@ -55,7 +55,8 @@ enum Step {
     /// Delivers one of the waiting pushes. It includes those before it.
     Push(Index),
     Wait(u64),
-    Upgrade,
+    /// A seed states the cluster version again, as after an upgrade. The peer then retries a rejected update.
+    StateVersion,
     RemoveMember,
     /// The seeds lose the advertisement and the instances, as after `--force-new-cluster`.
     Recover,
@@ -89,8 +90,8 @@ struct World {
 }
 
 impl World {
-    fn new(version: Version) -> Self {
-        let seeds = Seeds::new(version);
+    fn new() -> Self {
+        let seeds = Seeds::new();
         let config = Config {
             seeds: vec!["127.0.0.1:5000".to_owned()],
             pause_tolerance: Duration::from_secs(3),
@@ -149,11 +150,7 @@ impl World {
                 self.packets.extend(answer.map(|answer| (self.now, kind, Packet::Answer(answer))));
                 self.pushes.extend(push.map(|push| (self.now, push)));
             }
-            Packet::Answer(answer) => {
-                // A seed that has rejected an update for the version announces the upgrade afterwards.
-                let announcement = self.seeds.announcement_after(&answer);
-                self.receive([answer].into_iter().chain(announcement));
-            }
+            Packet::Answer(answer) => self.receive([answer]),
         }
     }
 
@@ -196,10 +193,7 @@ impl World {
             Step::Lose(index) => drop(self.packets.remove(index.index(self.packets.len()))),
             Step::Push(index) => self.push(index.index(self.pushes.len() + 1)),
             Step::Wait(millis) => self.wait(Duration::from_millis(*millis)),
-            Step::Upgrade => {
-                let announcement = self.seeds.upgrade();
-                self.receive([announcement]);
-            }
+            Step::StateVersion => self.receive([SessionMessage::ClusterVersion(Version::LATEST)]),
             Step::RemoveMember | Step::Recover if self.peer.member().is_none() => {}
             Step::RemoveMember => {
                 self.pushes.clear();
@@ -244,7 +238,7 @@ fn steps() -> impl Strategy<Value = Step> {
             (Kind::Instances, "api"),
             (Kind::Instances, "web"),
             (Kind::Instances, FORBIDDEN),
-            (Kind::Instances, NEEDS_VERSION_6),
+            (Kind::Instances, "x_y"),
             (Kind::Candidacies, "web"),
             (Kind::Candidacies, FORBIDDEN),
         ])
@@ -257,7 +251,7 @@ fn steps() -> impl Strategy<Value = Step> {
         6 => any::<Index>().prop_map(Step::Lose),
         12 => any::<Index>().prop_map(Step::Push),
         12 => (0..300_u64).prop_map(Step::Wait),
-        1 => Just(Step::Upgrade),
+        1 => Just(Step::StateVersion),
         1 => Just(Step::RemoveMember),
         1 => Just(Step::Recover),
     ]
@@ -276,14 +270,13 @@ proptest! {
 
     #[test]
     fn each_call_ends_with_its_own_outcome(
-        version in select(vec![Version::THIRD, Version::FIFTH, Version::LATEST]),
         steps in proptest::collection::vec(steps(), 0..200),
         // A later change would hide a record that is not sent again after a loss.
         last_loss in proptest::option::of(select(vec![Step::RemoveMember, Step::Recover])),
         link in links(),
         keeps_changing in proptest::bool::weighted(0.3),
     ) {
-        let mut world = World::new(version);
+        let mut world = World::new();
         steps.iter().chain(&last_loss).for_each(|step| world.play(step));
         while world.peer.member().is_none() {
             world.wait(TICK);

@@ -22,8 +22,6 @@ pub(super) const FORBIDDEN: &str = "forbidden";
 /// A service that exceeds the cluster's limit, so that the seeds reject the whole advertisement.
 pub(super) const TOO_LARGE: &str = "large";
 
-pub(super) const NEEDS_VERSION_6: &str = "x_y";
-
 /// The member's part of the catalog at one epoch.
 #[derive(Clone)]
 pub(super) struct Push {
@@ -46,7 +44,6 @@ impl Push {
 }
 
 pub(super) struct Seeds {
-    pub(super) version: Version,
     is_member: bool,
     pub(super) catalog: Push,
     /// The refusals of the last record of instances.
@@ -78,9 +75,8 @@ fn not_allowed() -> Rejection {
 }
 
 impl Seeds {
-    pub(super) fn new(version: Version) -> Self {
+    pub(super) fn new() -> Self {
         Seeds {
-            version,
             is_member: false,
             catalog: Push {
                 member: words::member("6001#1"),
@@ -120,7 +116,7 @@ impl Seeds {
             Message::Session(SessionMessage::Cluster(_)) => {
                 let answers = [
                     SessionMessage::Cluster(words::cluster("abab")),
-                    SessionMessage::ClusterVersion(self.version),
+                    SessionMessage::ClusterVersion(Version::LATEST),
                 ];
                 return answers.map(Message::Session).into();
             }
@@ -149,22 +145,6 @@ impl Seeds {
         vec![Message::Session(answer)]
     }
 
-    pub(super) fn upgrade(&mut self) -> SessionMessage {
-        self.version = Version::LATEST;
-        SessionMessage::ClusterVersion(self.version)
-    }
-
-    /// Returns the announcement of the version if `answer` rejects an update for an earlier one.
-    pub(super) fn announcement_after(&self, answer: &SessionMessage) -> Option<SessionMessage> {
-        let (SessionMessage::ServicesRejected { rejection, .. }
-        | SessionMessage::RecordUpdated(RecordAnswer { result: Err(rejection), .. })) = answer
-        else {
-            return None;
-        };
-        let is_outdated = rejection.reason == RejectReason::BadRequest && self.version == Version::LATEST;
-        is_outdated.then_some(SessionMessage::ClusterVersion(self.version))
-    }
-
     pub(super) fn remove_member(&mut self, previous: Epoch) -> SessionMessage {
         (self.catalog.services, self.catalog.instances) = (None, None);
         (self.is_member, self.has_tolerance, self.candidacies) = (false, false, (0, Vec::new()));
@@ -185,11 +165,10 @@ impl Seeds {
             return (None, None);
         }
         let before = self.catalog.epoch;
-        let version = if request.version() > self.version { Err(RejectReason::BadRequest) } else { Ok(()) };
         let (kind, sequence) = identify(request);
         let mut rejection = None;
         let answer = match &request.action {
-            OwnAction::Services(update) => match version.and_then(|()| self.update_services(update)) {
+            OwnAction::Services(update) => match self.update_services(update) {
                 Ok(refused) => {
                     refused.map(|it| SessionMessage::ServicesRefused { sequence, refused: vec![it] })
                 }
@@ -199,7 +178,7 @@ impl Seeds {
                 }),
             },
             OwnAction::Record(update) => {
-                let result = version.and_then(|()| self.update_record(update)).map_err(Rejection::from);
+                let result = self.update_record(update).map_err(Rejection::from);
                 rejection = result.clone().err();
                 let kind = update.record.kind();
                 result
