@@ -16,6 +16,8 @@ impl Player {
     /// Runs `seed 0 of 3 logged=4`, which starts a seed with an empty log.
     pub(super) fn start_empty(&mut self, words: Words<'_>) -> Vec<String> {
         self.core = core(number(words.at(3)), words);
+        self.stated.clear();
+        (1..number(words.at(3))).for_each(|seed| self.state_seed_versions(SeedId(seed)));
         Vec::new()
     }
 
@@ -341,10 +343,9 @@ impl Player {
                         },
                     )
                 };
-                Entry::new(Body::Bootstrap {
-                    cluster: ClusterId([0xab; 16]),
-                    seeds: (0..3).map(record).collect(),
-                })
+                let seeds = (0..3).map(record).collect();
+                let version = rest.key("version").map_or(Version::LATEST, version);
+                Entry { version, ..Entry::new(Body::Bootstrap { cluster: ClusterId([0xab; 16]), seeds }) }
             }
             "upgrade" => Entry::new(Body::Upgrade(version(rest.at(0)))),
             "large-views" => Entry::new(Body::LargeViews),

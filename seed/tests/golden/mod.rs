@@ -9,8 +9,8 @@
 //! given leader members=6001#3,6005#5j sessions=1:6001#3 ...
 //!                                       s0 leads in term 1, and s1 and s2 are connected; s1 holds all members'
 //!                                       sessions unless `no-sessions`; the overlay is a ring unless `unlinked`;
-//!                                       `lease=500ms` enables leases; `version=2` sets the cluster version (default 1);
-//!                                       `max-version=1` limits this seed, also after `seed`; `elections=N`
+//!                                       `lease=500ms` enables leases; `version=8` sets the cluster version (default: the latest);
+//!                                       `max-version=8` limits this seed, also after `seed`; `elections=N`
 //!                                       lets the first members lead N elections; `secure` gives the seeds keys
 //! given follower members=...            the same, but s1 leads
 //! at 3s | wait                          advance to a time; to the next deadline
@@ -26,8 +26,8 @@
 //! fail p1 | lose p1 | leader s1 term=2 | leader none term=2 | read 1 ready 12 | restore ... | voters-unchanged
 //!                                       other input from Raft
 //! probed 6001/7 alive | stop            the result of a probe; a shutdown
-//! 1 versions 1-2 | s1 versions 1-2      the versions that a client or a seed states
-//! 1 upgrade 2 | s1 request 4 upgrade 2  a request to raise the cluster version
+//! 1 versions 1-8 | s1 versions 1-8      the versions that a client or a seed states; `1 no-versions` states none
+//! 1 upgrade 9 | s1 request 4 upgrade 9  a request to raise the cluster version
 //! 1 large-views                         a request to enable large views; also after `request` and `commit`
 //! s1 request 4 revoke-keeping-token 6001#3                       the revocation of a member without its token
 //! 1 campaigns 6001#3 sequence=2 1:jobs 2:backup
@@ -57,13 +57,15 @@
 //!                                       changes of the seed set
 //! ```
 //! Native sessions and connected seeds send a keepalive every second, until `mute 1` or `mute s1`. The trace omits it.
+//! They support this release's versions, unless the script states others. Only then does the trace show a session's
+//! cluster version.
 
 mod input;
 mod sessions;
 mod show;
 mod tokens;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,8 +77,8 @@ use coterie_common::wire::message::{
     VoteReply,
 };
 use coterie_common::{
-    CampaignUpdate, Epoch, Finding, Histogram, Incarnation, Instant, Member, MemberId, Message, ProbeTarget,
-    RunId, SecretKey, SeedKey, Timeouts, Timestamp, Version, Wire,
+    Build, CampaignUpdate, Epoch, Finding, Histogram, Incarnation, Instant, Member, MemberId, Message,
+    ProbeTarget, RunId, SecretKey, SeedKey, Timeouts, Timestamp, Version, Wire,
 };
 use coterie_seed::core::entry::{Body, DeathRecord};
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
@@ -112,6 +114,8 @@ struct Player {
     last_keepalive: Instant,
     /// Sessions that have sent their cluster ID.
     handshaken: BTreeSet<SessionId>,
+    /// The open sessions that have stated their versions, each with whether the script has chosen them.
+    stated: BTreeMap<SessionId, bool>,
 }
 
 /// Creates a core with the options in `words`.
@@ -192,6 +196,7 @@ impl Player {
             link_report_number: 1,
             last_keepalive: Instant::START,
             handshaken: BTreeSet::new(),
+            stated: BTreeMap::new(),
         }
     }
 
@@ -200,6 +205,7 @@ impl Player {
         let members: Vec<_> = words.list("members").into_iter().map(member).collect();
         let lease = words.key("lease").map(duration);
         self.core = core(3, words);
+        self.stated.clear();
         let seeds = (0..3).map(SeedId).collect::<BTreeSet<_>>();
         let record = |n: u64| {
             (
@@ -209,7 +215,7 @@ impl Player {
         };
         let bootstrap =
             Body::Bootstrap { cluster: ClusterId([0xab; 16]), seeds: (0..3).map(record).collect() };
-        let version = words.key("version").map_or(Version::FIRST, version);
+        let version = words.key("version").map_or(Version::LATEST, version);
         let mut log = vec![
             Commit { index: 1, payload: Payload::Seeds(vec![seeds]) },
             Commit { index: 2, payload: Payload::Entry(Entry { version, ..Entry::new(bootstrap) }) },
@@ -238,6 +244,7 @@ impl Player {
             let directory_id = 100 + seed;
             let address = format!("{HOST}{}", 5000 + seed);
             let up = Input::SeedUp { seed: SeedId(seed), directory_id, address, key_changes: Vec::new() };
+            self.state_seed_versions(SeedId(seed));
             self.core.step(self.now, up);
             self.live_seeds.insert(SeedId(seed));
         }
@@ -274,6 +281,7 @@ impl Player {
     fn given_session(&mut self, session: SessionId, member: &Member, leader: SeedId) {
         let id = member.id;
         if member.wire == Wire::Native {
+            self.state_versions(session);
             self.send_handshake(session);
         }
         let message = match member.wire {
@@ -302,6 +310,20 @@ impl Player {
         if member.wire == Wire::Native {
             self.live_sessions.insert(session);
         }
+    }
+
+    /// States this release's versions on a new session, and discards the effects.
+    fn state_versions(&mut self, session: SessionId) {
+        if let btree_map::Entry::Vacant(entry) = self.stated.entry(session) {
+            entry.insert(false);
+            let message = Message::Versions(Build::own(Version::LATEST));
+            self.core.step(self.now, Input::Session { session, wire: Wire::Native, message });
+        }
+    }
+
+    fn state_seed_versions(&mut self, seed: SeedId) {
+        let versions = Build::own(Version::LATEST).versions;
+        self.core.step(self.now, Input::SeedVersions { seed, versions });
     }
 
     /// Sends this cluster's ID on a session, and discards the effects.
@@ -346,8 +368,14 @@ impl Player {
     }
 
     fn step(&mut self, input: Input) -> Vec<String> {
-        let effects = self.core.step(self.now, input);
+        let mut effects = self.core.step(self.now, input);
         self.core.verify();
+        effects.retain(|effect| match effect {
+            Effect::Send { to, message: Message::Session(SessionMessage::ClusterVersion(_)) } => {
+                self.stated.get(to) != Some(&false)
+            }
+            _ => true,
+        });
         effects.iter().map(|effect| strip_host(&self.show(effect))).collect()
     }
 
@@ -366,6 +394,7 @@ impl Player {
             }
             Effect::Close { session, reason } => {
                 self.live_sessions.remove(session);
+                self.stated.remove(session);
                 format!("close {} {reason}", session.0)
             }
             Effect::ToSeed { to, message } => {
@@ -466,6 +495,16 @@ impl script::Player for Player {
             _ if is_seed => self.parse_seed_command(seed(first), words.from(1)),
             _ if first.parse::<u64>().is_ok() => {
                 let id = session(first);
+                match words.at(1) {
+                    "versions" => drop(self.stated.insert(id, true)),
+                    "no-versions" => {
+                        self.stated.insert(id, true);
+                        return Vec::new();
+                    }
+                    "closed" => drop(self.stated.remove(&id)),
+                    "json" | "drained" | "transfer" => {}
+                    _ => self.state_versions(id),
+                }
                 match words.at(1) {
                     "cluster" => drop(self.handshaken.insert(id)),
                     "open" if self.handshaken.insert(id) => self.send_handshake(id),

@@ -6,17 +6,18 @@ use coterie_common::wire::message::{SilenceMessage, TransferMessage};
 
 use super::*;
 
-/// Returns a follower at cluster version 7 with `count` members, which have the incarnations from 3 on.
+/// Returns a follower with `count` members, which have the incarnations from 3 on.
 fn follower(count: u64) -> Player {
     let members: Vec<_> = (0..count).map(|number| format!("{}#{}", 7000 + number, 3 + number)).collect();
     let mut player = Player::new();
-    player.play(&format!("given follower members={} version=7", members.join(",")));
+    player.play(&format!("given follower members={}", members.join(",")));
     player
 }
 
 #[test]
 fn read_over_the_limit_closes_the_session() {
     let mut player = follower(1);
+    player.state_versions(SessionId(9));
     let mut read = || {
         let message = Message::Session(SessionMessage::Confirm(id("7000#3")));
         player.step(Input::Session { session: SessionId(9), wire: Wire::Native, message })
@@ -40,7 +41,6 @@ fn broadcast_over_the_limit_is_rejected() {
 #[test]
 fn every_admission_on_one_session_is_sent() {
     let mut player = follower(2_000);
-    player.play("9 versions 1-7");
     let mut output = Vec::new();
     for number in 1..=3 {
         player.play(&format!("9 register 600{number} run_id=7"));
@@ -57,7 +57,7 @@ fn every_admission_on_one_session_is_sent() {
 #[test]
 fn rejoiner_learns_of_the_marks_with_its_admission() {
     let mut player = follower(2);
-    for command in ["commit 5 unreachable 7000#3", "9 versions 1-7", "9 hold", "9 register 6001 run_id=7"] {
+    for command in ["commit 5 unreachable 7000#3", "9 hold", "9 register 6001 run_id=7"] {
         player.play(command);
     }
     player.play("commit 6 join 6001 run_id=7");

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use coterie_common::history::HistoryMessage;
 use coterie_common::wire::message::{
-    Answer, ForwardedRequest, Joiner, Lease, MeshMessage, MonitorMessage, ProbeCapacity, Reachability,
-    Registration, Relay, SeedChange, SeedRecord, SessionMessage, Subject, Vote, VoteReply,
+    Answer, CompactChange, ForwardedRequest, Joiner, Lease, MeshMessage, MonitorMessage, ProbeCapacity,
+    Reachability, Registration, Relay, SeedChange, SeedRecord, SessionMessage, SilenceMessage, Subject, Vote,
+    VoteReply,
 };
 use coterie_common::{Address, MemberId, Message, Rejection, ServiceInstance, Version, Wire};
 use coterie_seed::core::Entry;
@@ -47,6 +48,17 @@ fn show_session(message: &SessionMessage) -> String {
         SessionMessage::Changes { previous, epoch, changes } => {
             let changes: Vec<String> = changes.iter().map(|c| format!(" {}", show_change(c))).collect();
             format!("changes {previous}..{epoch}{}", changes.concat())
+        }
+        SessionMessage::CompactChanges { previous, epoch, changes } => {
+            let show = |change: &CompactChange| match change {
+                CompactChange::Full(change) => format!(" {}", show_change(change)),
+                CompactChange::SameTags { epoch, member } => format!(" same-tags={member}@{epoch}"),
+            };
+            format!("changes {previous}..{epoch}{}", changes.iter().map(show).collect::<String>())
+        }
+        SessionMessage::Silence(SilenceMessage::Marks(count)) => {
+            let own = if count.includes_receiver { " own" } else { "" };
+            format!("marks {} epoch={}{own}", count.members, count.epoch)
         }
         SessionMessage::Whole { roster, ended } => {
             let ended: Vec<String> = ended.iter().map(|e| format!(" {}", show_ended(e))).collect();
@@ -309,7 +321,7 @@ pub(super) fn show_entry(entry: &Entry) -> String {
                 |r: &SeedRecord| r.directory_id.map_or("unknown".to_owned(), |b| b.to_string());
             let seeds: Vec<String> =
                 seeds.iter().map(|(id, record)| format!("s{id}:{}", directory_id(record))).collect();
-            let version = (entry.version > Version::FIRST).then(|| format!(" version={}", entry.version));
+            let version = (entry.version != Version::LATEST).then(|| format!(" version={}", entry.version));
             format!("bootstrap directories={}{}", seeds.join(","), version.unwrap_or_default())
         }
         Body::SeedDirectory { seed, directory_id } => format!("directory s{seed} {directory_id}"),

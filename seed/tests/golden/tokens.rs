@@ -84,9 +84,7 @@ pub(super) fn show_ballot_message(message: &RenewalBallotMessage) -> String {
 #[test]
 fn renewals_are_rate_limited() {
     let mut player = Player::new();
-    player.play("given follower members=6001#3s sessions=1:6001#3s version=6 secure");
-    player.play("s1 versions 1-6");
-    player.play("1 versions 1-6");
+    player.play("given follower members=6001#3s sessions=1:6001#3s secure");
     player.play("at 2s");
     let present = "1 present 6001#3 sequence=1 token=2";
     for _ in 0..REQUESTS_PER_SECOND.get() {
