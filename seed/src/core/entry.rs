@@ -14,8 +14,7 @@ use coterie_common::wire::message::{
     RenewalVotes, Revocation, SeedId, SeedRecord, Stages, Vote, Witness,
 };
 use coterie_common::{
-    Address, Change, Extensions, Feature, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Timestamp,
-    Version,
+    Address, Change, Extensions, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Timestamp, Version,
 };
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -23,7 +22,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// An application entry of the Raft log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    /// The cluster version that the entry needs. A bootstrap entry starts its cluster at this version.
+    /// The cluster version that the entry needs, by the release that proposed it. A bootstrap entry starts its cluster at this version.
     pub version: Version,
     /// When the entry was proposed, by the leader's clock.
     pub at: Timestamp,
@@ -142,7 +141,8 @@ pub enum Body {
     /// Records the longest lease. A leader proposes it if its configured lease is longer than the recorded one. The
     /// value never decreases, because a restarted seed must wait out any grant that it has forgotten.
     Lease(Duration),
-    /// Raises the cluster version to this one. The leader proposes it only while every seed supports that version.
+    /// Raises the cluster version to this one. Above the oldest version, the leader proposes it only while every seed
+    /// supports that version.
     Upgrade(Version),
 
     // ---- version 5 ----
@@ -155,8 +155,8 @@ pub enum Body {
         /// The yes votes.
         votes: Vec<Vote>,
     },
-    /// Raises the limits of the view and the catalog beyond what a native client below version 5 can receive. It is
-    /// permanent.
+    /// Raises the limits of the view and the catalog to those of this release. A cluster that starts at version 9 has
+    /// them without this entry.
     LargeViews,
 
     // ---- version 6 ----
@@ -184,24 +184,7 @@ pub enum Body {
 impl Body {
     /// Returns the cluster version that a seed must support to apply this command.
     pub fn version(&self) -> Version {
-        match self {
-            Body::Bootstrap { .. }
-            | Body::SeedDirectory { .. }
-            | Body::SeedAdd { .. }
-            | Body::SeedRemove(_)
-            | Body::Deaths(_)
-            | Body::SeedKey { .. }
-            | Body::Secure(_)
-            | Body::Lease(_) => Version::FIRST,
-            Body::Lapse { .. } | Body::LargeViews => Version::FIFTH,
-            Body::Reachability(_) | Body::Renewal { .. } | Body::Actor(_) => Version::SIXTH,
-            Body::Note(note) => note.version(),
-            Body::SeedRemoveKeepingTokens(_) => Version::EIGHTH,
-            Body::Join { joiner, .. } => joiner.version(),
-            Body::Upgrade(version) => *version,
-            Body::Own(request) => request.version(),
-            Body::Revoke(revocation) => revocation.revoked.version(),
-        }
+        if let Body::Upgrade(version) = self { *version } else { Version::OLDEST }
     }
 }
 
@@ -297,7 +280,6 @@ impl Entry {
     #[must_use]
     pub fn with_exits(mut self, exits: &BTreeMap<MemberId, Witness>) -> Self {
         if !exits.is_empty() {
-            self.version = self.version.max(Feature::ProvedExits.version());
             self.extensions.insert(EXITS_TAG, exits);
         }
         self

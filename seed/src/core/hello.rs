@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use coterie_common::wire::codec::VERSION;
 use coterie_common::wire::message::{CloseReason, History, SeedHello, SeedId};
-use coterie_common::{Epoch, PublicKey, VersionRange};
+use coterie_common::{Epoch, PublicKey, Version, VersionRange};
 
 use super::registry::Registry;
 
@@ -32,7 +32,8 @@ pub fn check_versions(
     theirs: VersionRange,
 ) -> Result<(), CloseReason> {
     own.negotiate(theirs).map_err(CloseReason::Rejected)?;
-    let version = registry.version();
+    // Seeds on older stores must accept each other, because their leader raises the version.
+    let version = registry.version().max(Version::OLDEST);
     // A seed that has not bootstrapped has no version yet.
     if registry.cluster().is_none() || theirs.contains(version) {
         return Ok(());

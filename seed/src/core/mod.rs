@@ -75,7 +75,7 @@ use forwarding::Forwarding;
 use leader::Leader;
 use leadership::Leadership;
 use presence::Presence;
-use routes::{Rejoin, Startup, StateDigests};
+use routes::{Raise, Rejoin, Startup, StateDigests};
 use sessions::Sessions;
 use voter::Voter;
 
@@ -98,6 +98,7 @@ pub struct Seed {
     presence: Presence,
     /// Whether the health check still waits for this seed to catch up and grant leases.
     startup: Startup,
+    raise: Raise,
     /// Whether the view is still incomplete after a restore.
     rejoin: Rejoin,
     state_digests: StateDigests,
@@ -133,6 +134,7 @@ impl Seed {
             sessions: Sessions::new(&registry),
             presence: Presence::default(),
             startup: Startup::WithoutQuorum,
+            raise: Raise::default(),
             rejoin: Rejoin::Undecided,
             state_digests: StateDigests::default(),
             lost_services: lost_services::LostServices::default(),
@@ -168,7 +170,7 @@ impl Seed {
         self.handle_input(input);
         if is_ping && now < self.deadline {
             // A ping decides nothing. Skip the polling, because there may be thousands of sessions and open ballots.
-            return self.cx.take_effects(self.leadership.leads());
+            return self.cx.take_effects(self.raise.is_elected);
         }
         self.leadership.poll_raft_election(&mut self.cx);
         self.poll_upkeep();
@@ -180,7 +182,7 @@ impl Seed {
         let requests_deadline = self.leader.deadline().min(self.forwarding.deadline());
         let own_deadline = self.upkeep_next.min(self.leadership.election_at());
         self.deadline = requests_deadline.min(self.sessions.push_deadline()).min(own_deadline);
-        self.cx.take_effects(self.leadership.leads())
+        self.cx.take_effects(self.raise.is_elected)
     }
 
     /// Returns the time by which [`step`](Self::step) should be called again. A later call is safe: it only delays the

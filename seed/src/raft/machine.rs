@@ -113,8 +113,10 @@ impl RaftStateMachine<Types> for Machine {
         if commits.is_empty() { Ok(()) } else { self.apply_batch(&mut commits, &mut responders).await }
     }
 
+    /// Declines while the log is below the oldest version, because no snapshot of such a version can be written.
     async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Builder> {
-        Some(self.get_snapshot_builder().await)
+        let builder = self.get_snapshot_builder().await;
+        (!builder.registry.as_ref().is_some_and(|registry| registry.is_outdated())).then_some(builder)
     }
 
     /// Copies the registry for a snapshot. openraft applies nothing meanwhile, so the copy matches the metadata.

@@ -177,12 +177,12 @@ pub struct SeedArgs {
     /// The highest cluster version that this seed accepts (default: the highest that this release supports)
     ///
     /// A new cluster starts at the highest version that all its seeds accept. Set a lower one to keep the option of
-    /// running an older release [example: 1]
+    /// running the previous release [example: 8]
     #[arg(
         long,
         value_name = "VERSION",
         env = "COTERIE_MAX_CLUSTER_VERSION",
-        value_parser = clap::value_parser!(u8).range(i64::from(Version::FIRST.0)..=i64::from(Version::LATEST.0)),
+        value_parser = clap::value_parser!(u8).range(i64::from(Version::OLDEST.0)..=i64::from(Version::LATEST.0)),
         help_heading = "Upgrades"
     )]
     max_cluster_version: Option<u8>,

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coterie_common::Version;
 use coterie_simulator::check::marks::Marks;
 use coterie_simulator::model::host::Host;
 use coterie_simulator::model::middlebox::Firewall;
@@ -90,15 +89,11 @@ fn new_campaign_does_not_inherit_the_leadership() {
 /// Both campaigns start before the peer has joined, so both are due in its first update.
 #[test]
 fn two_campaigns_of_one_member_get_rising_tokens() {
-    let mut plan =
-        fenced([(0, Fault::Campaign(0, 0)), (0, Fault::Campaign(0, 0)), (AT, Fault::Resign(0, 0))]);
+    let plan = fenced([(0, Fault::Campaign(0, 0)), (0, Fault::Campaign(0, 0)), (AT, Fault::Resign(0, 0))]);
     assert_eq!(leaders(&plan).0, [0, 0]);
-    // From version 6 the registry raises the token of a member that sends both in one update.
+    // The registry raises the token of a member that sends both in one update.
     run(&Plan { injected_bug: Some(InjectedBug::CampaignsShareToken), ..plan.clone() }, Some("leader_order"))
         .unwrap();
-    plan.swarm.old_programs.insert(Host::Seed(0), Version::FIFTH);
-    assert_eq!(leaders(&plan).0, [0, 0]);
-    assert_found(&plan, InjectedBug::CampaignsShareToken, "leader_order", "without a higher token");
 }
 
 /// The leader rejoins after its removal, and must not lead on its former identity (curator#1211).
@@ -168,20 +163,6 @@ fn leader_outlasts_restarts_and_changes_of_seeds() {
     let (order, marks) = leaders(&plan);
     assert_eq!(order, [0]);
     assert!(marks.get("voter_changes") > 0);
-}
-
-#[test]
-fn old_cluster_rejects_campaigns_until_the_upgrade() {
-    for old in [Version::FIRST, Version::SECOND] {
-        let restarts = (0..SEEDS)
-            .map(Host::Seed)
-            .flat_map(|seed| [(AT, Fault::Install(seed, Version::THIRD)), (AT + 100, Fault::Start(seed))]);
-        let mut plan = fenced(restarts.chain([(AT + 4_000, Fault::Upgrade(0, Version::THIRD))]));
-        plan.swarm.chaos += 1_000 * MS;
-        plan.swarm.old_programs = (0..SEEDS).map(|seed| (Host::Seed(seed), old)).collect();
-        let (order, marks) = leaders(&plan);
-        assert_eq!((order.len(), marks.get("campaigns_led_after_rejection")), (1, 1));
-    }
 }
 
 #[test]

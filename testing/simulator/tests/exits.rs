@@ -252,18 +252,6 @@ fn loss_of_power_waits_for_the_lease() {
     }
 }
 
-/// One old seed keeps the cluster at version 7. The two others get the report.
-#[test]
-fn cluster_at_version_7_waits_for_the_lease() {
-    for kind in all_witnesses() {
-        let mut plan = crash(&kind, []);
-        plan.swarm.old_programs.insert(Host::Seed(2), Version::SEVENTH);
-        let record = Record::of(&plan);
-        record.assert_waited();
-        assert!(record.marks.get("exit_reports_ignored_by_version") > 0, "{kind:?}");
-    }
-}
-
 /// Each restart comes after the votes on the death. An earlier join races with them, and may cost an entry more in
 /// either cluster. The victim has no instances, so its mark waits for a report that comes after those votes.
 #[test]

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use coterie_common::Version;
 use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::fault::Fault;
 use coterie_simulator::plan::injected_bug::InjectedBug;
@@ -46,12 +45,9 @@ fn campaigns_that_are_sent_again_get_rising_tokens() {
         (AT + 2 * LONG, Fault::Resign(2, 0)),
         (AT + 2 * LONG + 500, Fault::Resign(1, 0)),
     ]);
-    for version in [Version::FIFTH, Version::LATEST] {
-        plan.swarm.old_programs.insert(Host::Seed(0), version);
-        let (order, marks) = leaders(&plan);
-        assert_eq!(order, [0, 2, 1, 1]);
-        assert!(marks.get("campaigns_ended") > 0);
-    }
+    let (order, marks) = leaders(&plan);
+    assert_eq!(order, [0, 2, 1, 1]);
+    assert!(marks.get("campaigns_ended") > 0);
 }
 
 /// Each seed in turn is the one that the leader cannot reach, so one of them is the seeds' leader.
@@ -83,16 +79,14 @@ fn outage_of_the_seeds_ends_no_campaign() {
     }
 }
 
-/// Without leases the leader still leads, and an older cluster has no entry that could end its campaign.
+/// Without leases the leader still leads.
 #[test]
-fn campaigns_end_only_with_leases_and_version_5() {
+fn campaigns_end_only_with_leases() {
     let faults = [(AT, cut_outgoing(0, SEEDS)), (AT + LONG, Fault::Heal)];
-    let mut older = exclusive(faults.clone());
-    older.swarm.old_programs.insert(Host::Seed(0), Version::FOURTH);
     let restarts = (0..SEEDS).map(|seed| (AT, Fault::Start(Host::Seed(seed))));
     let disable = [(AT, Fault::SetLease(Duration::ZERO)), (AT, Fault::KillAllSeeds)];
     let disabled = exclusive(disable.into_iter().chain(restarts).chain(faults.clone()));
-    for plan in [fenced(faults), older, disabled] {
+    for plan in [fenced(faults), disabled] {
         assert_eq!(leaders(&plan).1.get("campaigns_ended"), 0);
     }
 }

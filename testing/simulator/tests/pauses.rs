@@ -256,29 +256,6 @@ fn tolerance_survives_changes_of_the_seeds_and_a_rejoin() {
 }
 
 #[test]
-fn tolerance_waits_for_an_upgrade() {
-    let pause = |at| (at, Fault::Pause(VICTIM, 4_000 * MS));
-    let old = Host::Seed(0);
-    let upgrade = [
-        Fault::Kill(old),
-        Fault::Install(old, Version::LATEST),
-        Fault::Start(old),
-        Fault::Upgrade(1, Version::LATEST),
-    ];
-    let mut plan =
-        plan(6, [pause(0), pause(25_000)].into_iter().chain((8_000..).step_by(3_000).zip(upgrade)));
-    plan.swarm.old_programs.insert(old, Version::SIXTH);
-    let seen = record(&plan);
-    assert_eq!((seen.removed.len(), seen.marked.len()), (1, 1), "{seen:?}");
-    assert!(
-        seen.warnings
-            .iter()
-            .any(|it| it.contains("pause tolerance has no effect") && it.contains("coterie upgrade")),
-        "{seen:?}"
-    );
-}
-
-#[test]
 fn member_that_was_removed_during_its_pause_names_the_option() {
     let explains = |seen: Record| {
         seen.warnings.iter().any(|it| it.contains("paused for about") && it.contains("--pause-tolerance 4s"))

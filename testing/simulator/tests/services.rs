@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coterie_common::Version;
 use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::Fault;
@@ -78,14 +77,6 @@ fn services_survive_a_new_cluster() {
 }
 
 #[test]
-fn old_peer_runs_beside_services() {
-    let old = Host::Peer(3);
-    let faults =
-        [(900, Fault::Install(old, Version::THIRD)), (1_000, Fault::Kill(old)), (1_100, Fault::Start(old))];
-    assert_eq!(commits(&plan(faults.into_iter().chain([(3_000, Fault::Advertise(3, HEALTHY))]))), 1);
-}
-
-#[test]
 fn instances_return_after_rejoin_and_restore_and_survive_a_new_cluster() {
     let (first, second) =
         ((2_500, Fault::Advertise(0, INSTANCES)), (4_000, Fault::Advertise(0, FAILED_INSTANCE)));
@@ -98,21 +89,6 @@ fn instances_return_after_rejoin_and_restore_and_survive_a_new_cluster() {
         let plan = plan(faults.into_iter().chain([first.clone(), second.clone()]));
         assert_eq!(count_events(&plan, "INSTANCES"), expected);
     }
-}
-
-#[test]
-fn peer_of_version_4_runs_beside_instances() {
-    let old = Host::Peer(3);
-    let plan = plan([
-        (900, Fault::Install(old, Version::FOURTH)),
-        (1_000, Fault::Kill(old)),
-        (1_100, Fault::Start(old)),
-        (3_000, Fault::Advertise(0, INSTANCES)),
-        (4_000, Fault::Advertise(0, FAILED_INSTANCE)),
-        (5_000, Fault::Advertise(0, INSTANCES | DRAINING)),
-        (6_000, Fault::Advertise(0, 0)),
-    ]);
-    assert_eq!(count_events(&plan, "INSTANCES"), 4);
 }
 
 #[test]

@@ -22,7 +22,7 @@ use coterie_simulator::run::run;
 use coterie_simulator::sim::Simulation;
 use coterie_simulator::sink::Sink;
 
-const OLD: Version = Version::FIRST;
+const OLD: Version = Version::OLDEST;
 const NEW: Version = Version::LATEST;
 const SEEDS: usize = 3;
 const PEERS: usize = 4;
@@ -208,7 +208,7 @@ fn seed_rolled_back_during_the_upgrade_stops_at_its_entry() {
 
 /// A hasty operator stops each seed as soon as the previous one has started, before that one grants leases again.
 #[test]
-fn rolling_restart_deactivates_no_member_from_version_2() {
+fn rolling_restart_deactivates_no_member() {
     let deactivations = |version, apart: u64| {
         let faults = (0..SEEDS).flat_map(|seed| restart(AT + apart * seed as u64, seed, version));
         let mut plan = plan(&[], faults.collect());
@@ -219,14 +219,21 @@ fn rolling_restart_deactivates_no_member_from_version_2() {
         assert_eq!(outcome.active_until.len(), PEERS);
         outcome.deactivations
     };
-    assert!(
-        deactivations(Version::FIRST, DOWNTIME) > 0,
-        "the scenario should deactivate members at version 1"
-    );
-    for version in (Version::SECOND.0..=Version::LATEST.0).map(Version) {
+    for version in [OLD, NEW] {
         for apart in [APART, DOWNTIME] {
             assert_eq!(deactivations(version, apart), 0, "at version {version}, {apart} ms apart");
         }
+    }
+}
+
+/// The kills fall before, between and after the election, the upgrade and large views.
+#[test]
+fn outdated_log_is_raised_whenever_all_seeds_are_killed() {
+    for at in (0..1_500).step_by(25) {
+        let starts = (0..SEEDS).map(|seed| (at + DOWNTIME, Fault::Start(Host::Seed(seed))));
+        let mut plan = plan(&[], [(at, Fault::KillAllSeeds)].into_iter().chain(starts).collect());
+        plan.swarm.has_outdated_log = true;
+        assert_eq!(run_without_removal(plan).versions.last(), Some(&OLD), "killed at {at} ms");
     }
 }
 
@@ -238,7 +245,6 @@ fn injected_version_bugs_are_detected() {
     let restarts = [restart(AT, 0, NEW), restart(AT + APART, 1, NEW), restart(AT + 2 * APART, 2, OLD)];
     let blocked = plan(&[0, 1, 2], [restarts.concat(), upgrade(ROLLED)].concat());
     for (bug, invariant, plan) in [
-        (InjectedBug::SessionsAssumeLatestVersion, "frame_versions", rolling_upgrade()),
         (InjectedBug::SeedsAssumeLatestVersion, "upgrades", blocked),
         (InjectedBug::SeedVersionsIgnored, "bootstrap_version", plan(&[], Vec::new())),
         (InjectedBug::UpgradeSkipped, "cluster_version", rolling_upgrade()),

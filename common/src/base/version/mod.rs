@@ -53,10 +53,12 @@ impl Version {
     pub const SEVENTH: Version = Version(7);
     /// The highest version of release 0.5.0.
     pub const EIGHTH: Version = Version(8);
+    /// The version of release 0.6.0.
+    pub const NINTH: Version = Version(9);
     /// The lowest version that this program supports: the highest version of the previous release.
     pub const OLDEST: Version = Version::EIGHTH;
     /// The highest version that this program supports.
-    pub const LATEST: Version = Version::EIGHTH;
+    pub const LATEST: Version = Version::NINTH;
 }
 
 impl Default for Version {
@@ -81,9 +83,9 @@ pub struct VersionRange {
 }
 
 impl VersionRange {
-    /// Returns the range from the first version to `max`.
+    /// Returns the range from [`Version::OLDEST`] to `max`.
     pub fn up_to(max: Version) -> Self {
-        VersionRange { min: Version::FIRST, max }
+        VersionRange { min: Version::OLDEST, max }
     }
 
     /// Returns whether `version` is in the range.
@@ -91,17 +93,21 @@ impl VersionRange {
         (self.min..=self.max).contains(&version)
     }
 
-    /// Returns the highest version in both ranges. The error names both ranges, for the node that has `theirs`.
+    /// Returns the highest version in both ranges. The error is for the node that has `theirs`. It names both ranges and
+    /// the remedy.
     pub fn negotiate(self, theirs: VersionRange) -> Result<Version, String> {
         let version = self.max.min(theirs.max);
         if self.contains(version) && theirs.contains(version) {
-            Ok(version)
-        } else {
-            Err(format!(
-                "incompatible versions: the rejected node supports {theirs}, and the rejecting node supports \
-                 {self}; run releases that share a version"
-            ))
+            return Ok(version);
         }
+        let remedy = if theirs.max < self.min {
+            concat!("install release ", env!("CARGO_PKG_VERSION"), " on the rejected node")
+        } else {
+            "install the rejected node's release on the rejecting node"
+        };
+        Err(format!(
+            "incompatible versions: the rejected node supports {theirs}, and the rejecting node supports {self}; {remedy}"
+        ))
     }
 }
 
@@ -159,9 +165,12 @@ mod tests {
     }
 
     #[test]
-    fn negotiation_error_names_both_ranges() {
+    fn negotiation_error_names_both_ranges_and_the_node_to_upgrade() {
         let error = range(1, 2).negotiate(range(3, 4)).unwrap_err();
         assert!(error.contains("supports 3-4") && error.contains("supports 1-2"), "{error}");
+        assert!(error.ends_with("on the rejecting node"), "{error}");
+        let error = range(3, 4).negotiate(range(1, 2)).unwrap_err();
+        assert!(error.ends_with(concat!(env!("CARGO_PKG_VERSION"), " on the rejected node")), "{error}");
     }
 
     /// ca2e877 ignores JSON frames of unknown types, and closes the connection on an unknown binary variant.

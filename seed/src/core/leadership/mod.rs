@@ -130,8 +130,8 @@ impl Leadership {
         self.term
     }
 
-    /// Whether this seed leads. It becomes true only after an entry of this term is applied. It becomes false with a
-    /// delay, during which Raft rejects the proposals.
+    /// Whether this seed leads. It becomes true only after an entry of this term is applied, and an outdated log is
+    /// raised. It becomes false with a delay, during which Raft rejects the proposals.
     pub(crate) fn leads(&self) -> bool {
         self.leader == Some(self.me)
     }
@@ -152,9 +152,9 @@ impl Leadership {
         seed == self.me || self.others.get(&seed).is_some_and(can_vote)
     }
 
-    /// Whether this seed accepts requests, which needs a bootstrapped cluster and a leader.
+    /// Whether this seed accepts requests, which needs a leader and a cluster with this release's rules.
     pub(crate) fn accepts_requests(&self, registry: &Registry) -> bool {
-        registry.cluster().is_some() && self.leader.is_some()
+        registry.has_current_rules() && self.leader.is_some()
     }
 
     /// Whether this seed passes its health check, as pongs and its status report. The leader and a quorum of each voter

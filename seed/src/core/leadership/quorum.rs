@@ -39,7 +39,17 @@ impl Leadership {
     pub(crate) fn poll_warnings(&self, cx: &mut Context, registry: &Registry) {
         // Before the bootstrap, the shell reports what the seed is waiting for.
         let blocker = registry.cluster().is_some().then(|| self.commit_blocker(cx.now, registry)).flatten();
-        cx.set_warning(&CANNOT_COMMIT, blocker);
+        let outdated = registry.is_outdated().then(|| {
+            format!(
+                "its log is at cluster version {}, and a majority of the seeds must run this release to raise that; if \
+                 they run the previous release, run its `coterie upgrade` first",
+                registry.version()
+            )
+        });
+        cx.set_warning(
+            &CANNOT_COMMIT,
+            [outdated, blocker].into_iter().flatten().reduce(|a, b| format!("{a}; {b}")),
+        );
         // Every seed reports this, so that the operator sees it on any of them. A removed seed must keep running until
         // the change completes.
         let desired = registry.desired_voters();

@@ -1,4 +1,4 @@
-//! The entries that a leader proposes to record the seeds' directory IDs, their keys and the lease duration.
+//! The entries that a leader proposes to record the seeds' directory IDs, their keys, the lease duration and large views.
 
 use coterie_common::KeyChange;
 use coterie_common::health::warnings::NOT_SECURE_YET;
@@ -54,6 +54,13 @@ impl Leadership {
         };
         let due: Vec<Body> = known.filter_map(next).collect();
         due.into_iter().for_each(|body| cx.propose(body));
+    }
+
+    /// Proposes large views if the log lacks them, as that of an earlier release may. Duplicates have no effect.
+    pub(crate) fn propose_large_views(&self, cx: &mut Context, registry: &Registry) {
+        if self.leads() && !registry.has_large_views() {
+            cx.propose(Body::LargeViews);
+        }
     }
 
     /// Proposes the configured lease duration if it exceeds the recorded one, because seeds grant no lease longer than

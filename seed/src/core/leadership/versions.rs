@@ -13,12 +13,12 @@ impl Leadership {
         self.versions.insert(seed, versions);
     }
 
-    /// Returns the versions that `seed` supports. A seed that has not connected counts as supporting only the first.
+    /// Returns the versions that `seed` supports. A seed that has not connected counts as supporting only the oldest.
     pub(crate) fn versions_of(&self, cx: &Context, seed: SeedId) -> VersionRange {
         if seed == self.me {
             VersionRange::up_to(cx.config.max_version)
         } else {
-            self.versions.get(&seed).copied().unwrap_or_default()
+            self.versions.get(&seed).copied().unwrap_or(VersionRange::up_to(Version::OLDEST))
         }
     }
 

@@ -140,7 +140,7 @@ impl Registry {
                 self.version = self.version.max(*version);
                 Applied::Upgraded
             }
-            body if body.version() > self.version => {
+            _ if entry.version > self.version => {
                 rejected(RejectReason::BadRequest, "the entry needs a higher cluster version")
             }
             body @ (Body::SeedDirectory { .. }
@@ -229,6 +229,7 @@ impl Registry {
         }
         self.cluster = Some(cluster);
         self.version = version;
+        self.has_large_views = version >= Version::NINTH;
         self.seeds = seeds.clone();
         Applied::Bootstrapped
     }
@@ -462,6 +463,16 @@ impl Registry {
             self.version
         );
         Rejection::new(RejectReason::BadRequest, detail)
+    }
+
+    /// Returns whether the cluster has bootstrapped, and its log is still below the oldest version of this release.
+    pub fn is_outdated(&self) -> bool {
+        self.cluster.is_some() && self.version < Version::OLDEST
+    }
+
+    /// Returns whether the cluster has bootstrapped, and is not [outdated](Self::is_outdated).
+    pub fn has_current_rules(&self) -> bool {
+        self.cluster.is_some() && !self.is_outdated()
     }
 
     /// Returns the cluster version. It never decreases.

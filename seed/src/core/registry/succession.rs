@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use coterie_common::base::limits::{FIRST_EPOCH_MAX, PREDECESSORS_KEPT, SUCCESSOR_INDEX_GAP};
 use coterie_common::history::ClusterEvent;
 use coterie_common::wire::message::{ClusterId, SeedRecord};
-use coterie_common::{Ending, Epoch, Timestamp};
+use coterie_common::{Ending, Epoch, Timestamp, Version};
 
 use super::Registry;
 use super::seed_set::added_seed;
@@ -63,6 +63,9 @@ fn continue_under_new_id(mut registry: Registry, seed: SeedRecord, index: u64) -
     assert!(index > applied, "successor index {index} is not above the applied index {applied}");
     let Some(former) = registry.cluster else { panic!("no cluster to recover") };
     let Some(directory_id) = seed.directory_id else { panic!("{} has no directory ID", seed.address) };
+    // A successor has one writer, so it needs no entries for these.
+    registry.version = registry.version.max(Version::OLDEST);
+    registry.has_large_views = true;
     for id in registry.seeds.keys().copied().collect::<Vec<_>>() {
         registry.seed_set().retire(id);
     }

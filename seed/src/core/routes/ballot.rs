@@ -76,7 +76,7 @@ impl Seed {
 
     /// Handles a request that a seed has forwarded to this one as the leader.
     pub(super) fn handle_request(&mut self, request: RequestId, forwarded: ForwardedRequest) {
-        if !self.leadership.leads() || self.registry.cluster().is_none() {
+        if !self.leadership.leads() || !self.registry.has_current_rules() {
             // The sender may have learned of this seed's leadership first, so buffer the request. A revocation is not
             // buffered, because its seed may restart and grant a lease again before this seed leads.
             if !matches!(forwarded, ForwardedRequest::Revoke(_)) {

@@ -60,7 +60,8 @@ impl Seed {
         else {
             return false;
         };
-        let may_grant = !time.is_zero() && self.registry.is_voter(self.leadership.me());
+        let may_grant =
+            !time.is_zero() && !self.registry.is_outdated() && self.registry.is_voter(self.leadership.me());
         let is_granted = may_grant
             && self.registry.member(member).is_some_and(|member| member.wire == Wire::Native)
             && self.try_grant(member, time);

@@ -44,6 +44,7 @@ impl Seed {
         }
         self.grant_after_apply();
         self.leadership.poll_bootstrap(&mut self.cx, &self.registry);
+        self.poll_raise();
     }
 
     fn apply(&mut self, index: u64, entry: &Entry) {
@@ -335,6 +336,7 @@ impl Seed {
     /// Retries the work behind a failed proposal, if this seed still leads.
     pub(super) fn handle_proposal_failed(&mut self, entry: Entry) {
         self.cx.count(Counter::ProposalsFailed);
+        self.raise.handle_failed(&entry.body);
         if !self.leadership.leads() {
             return;
         }

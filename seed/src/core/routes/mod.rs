@@ -4,7 +4,7 @@
 //! |---|---|
 //! | Clients | `session`, `rate_limits`, `queries`, `records`, `elections`, `versions` |
 //! | Other seeds and probes | `ballot`, `withholding`, `reachability`, `round_trips` |
-//! | Raft | `log`, `seed_set` |
+//! | Raft | `log`, `raise`, `seed_set` |
 //! | Leases | `lease`, `lease_lapse`, `exits` |
 //! | Credentials | `tokens`, `token_renewal`, `revocation`, `operators` |
 //! | Backups, restores and limits | `backup`, `rejoin_period`, `capacity` |
@@ -29,6 +29,7 @@ mod old_package;
 mod operators;
 mod problems;
 mod queries;
+mod raise;
 mod rate_limits;
 mod reachability;
 mod records;
@@ -50,6 +51,7 @@ use coterie_common::wire::message::{Answer, ForwardedRequest, MeshMessage};
 use coterie_common::{RejectReason, Rejection};
 
 pub(super) use health_check::Startup;
+pub(super) use raise::Raise;
 pub(super) use rejoin_period::Rejoin;
 pub(super) use state_digests::StateDigests;
 
@@ -95,7 +97,7 @@ impl Seed {
                 self.leadership.handle_port_refused(&mut self.cx, &self.registry, seed, last);
             }
             Input::Mesh { from, message } => self.handle_mesh_message(from, message),
-            Input::Leader { leader, term } => self.handle_leader(leader, term),
+            Input::Leader { leader, term } => self.handle_raft_leader(leader, term),
             Input::Committed(commits) => self.handle_committed(commits),
             Input::Restored(registry) => self.handle_restored(*registry),
             Input::ProposalFailed(entry) => {
@@ -172,7 +174,7 @@ impl Seed {
     /// Resends the unanswered requests once a leader is reachable. One batch goes now, and the rest with the following
     /// upkeeps. A new leader first handles the requests that it buffered.
     fn resend_requests(&mut self) {
-        if self.leadership.leads() && self.registry.cluster().is_some() {
+        if self.leadership.leads() && self.registry.has_current_rules() {
             for (request, forwarded) in self.forwarding.take_early() {
                 self.handle_request(request, forwarded);
             }

@@ -14,6 +14,7 @@ use coterie_common::wire::message::{
 };
 use coterie_common::{Address, Epoch, Feature, MemberId, Role};
 
+use super::raise::OUTDATED;
 use super::rejoin_period;
 use crate::core::Counter;
 use crate::core::Seed;
@@ -41,6 +42,7 @@ impl Seed {
     pub(super) fn unavailable_reason(&self) -> Option<&'static str> {
         match self.registry.cluster() {
             None => Some("the cluster has not bootstrapped yet"),
+            Some(_) if self.registry.is_outdated() => Some(OUTDATED),
             Some(_) if !self.leadership.has_known_leader() => Some(NO_LEADER_SEEN),
             Some(_) => None,
         }

@@ -15,6 +15,7 @@ use coterie_common::{
     Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Wire,
 };
 
+use super::raise::{OUTDATED, is_handled_while_outdated};
 use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
@@ -71,9 +72,11 @@ impl Seed {
         if self.sessions.is_json(id) && !has_json_form {
             return self.cx.count(Counter::FramesOutOfPlace);
         }
-        if message.version() > self.sessions.version(id) {
-            let reason = format!("sent a message of version {}, which was not negotiated", message.version());
-            return self.sessions.close(&mut self.cx, id, CloseReason::Protocol(reason));
+        if !self.check_client_versions(id, &message) {
+            return;
+        }
+        if self.registry.is_outdated() && !is_handled_while_outdated(&message) {
+            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(OUTDATED.to_owned()));
         }
         let Class::ToSeed(limit) = message.class() else { return self.cx.count(Counter::FramesOutOfPlace) };
         // Only these requests of older clients lead to a view, which may be too large for them.

@@ -40,6 +40,9 @@ impl Seed {
 
     /// Answers the requests whose index is applied. Called after each entry, so that all seeds answer at that index.
     pub(super) fn answer_state_requests(&mut self) {
+        if self.registry.is_outdated() {
+            return;
+        }
         let applied = self.registry.applied();
         let StateDigests { waiting, last, paused_until } = &mut self.state_digests;
         for (id, _) in waiting.extract_if(.., |_, index| *index <= applied) {

@@ -64,11 +64,13 @@ impl Seed {
         self.poll_monitor();
         self.poll_resends();
         self.leadership.poll_bootstrap(&mut self.cx, &self.registry);
+        self.poll_raise();
         let is_active_leader = self.leadership.leads() && self.registry.cluster().is_some();
         if is_active_leader {
             self.leadership.propose_directories(&mut self.cx, &self.registry);
             self.leadership.propose_keys(&mut self.cx, &self.registry);
             self.leadership.propose_lease(&mut self.cx, &self.registry);
+            self.leadership.propose_large_views(&mut self.cx, &self.registry);
             let now = self.cx.now;
             let is_available = |seed| self.leadership.is_available(now, &self.registry, seed);
             self.leader.seed_changes.poll_voters(&mut self.cx, &self.registry, is_available);

@@ -4,7 +4,7 @@
 //! decode the request. Members never block an upgrade, because each session negotiates its own version.
 
 use coterie_common::wire::message::{Answer, CloseReason, ForwardedRequest, Note, SessionMessage};
-use coterie_common::{Build, EventLine, Feature, RejectReason, Rejection, Version, VersionRange};
+use coterie_common::{Build, EventLine, Feature, RejectReason, Rejection, Version};
 
 use crate::core::Seed;
 use crate::core::effect::SessionId;
@@ -13,17 +13,36 @@ use crate::core::forwarding::Caller;
 use crate::core::request::RequestId;
 
 impl Seed {
-    /// Handles a client's statement of its versions. Closes the session if the two ends share no version.
+    /// Handles a client's statement of its versions.
     ///
     /// The JSON protocol has no versions. A JSON client that states some needs the extension (`old_package`).
     pub(super) fn handle_versions(&mut self, id: SessionId, build: Build) {
         if self.sessions.is_json(id) {
-            return self.sessions.record_extension(id);
+            self.sessions.record_extension(id);
+        } else {
+            self.sessions.set_build(&mut self.cx, id, build);
         }
-        match VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions) {
-            Ok(version) => self.sessions.set_version(&mut self.cx, id, version, build),
-            Err(reason) => self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason)),
+    }
+
+    /// Returns whether the client on a session may send `message`. Closes the session of a native client that shares no
+    /// version with this seed, or that has stated none.
+    ///
+    /// A client that names a cluster may be a member, which the seeds keep because it answers probes. Its handshake is
+    /// answered, so that its next message names it for the list of problems.
+    pub(super) fn check_client_versions(&mut self, id: SessionId, message: &SessionMessage) -> bool {
+        let Err(reason) = self.sessions.check_versions(&self.cx, id) else { return true };
+        let sender = match message {
+            SessionMessage::Cluster(Some(_)) => return true,
+            SessionMessage::Open { member, .. } => Some(member.address),
+            SessionMessage::Register(joiner) => Some(joiner.address),
+            _ => None,
+        };
+        if let Some(address) = sender {
+            let rejection = Rejection::new(RejectReason::BadRequest, reason.clone());
+            self.monitor.joins.record(self.cx.now, address, None, &rejection);
         }
+        self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason));
+        false
     }
 
     /// Handles an operator's request to raise the cluster version to `target`.

@@ -22,7 +22,7 @@ pub(super) struct Session {
     /// The origin of the connection, once it has made an operator's request.
     pub(super) actor: Option<Box<Actor>>,
     /// The last cluster version that was sent.
-    pub(super) sent_cluster_version: Version,
+    pub(super) sent_cluster_version: Option<Version>,
     /// The last digest of its view that the other end sent.
     pub(super) digest: Option<ViewDigest>,
     /// The other end's cluster: `None` before the handshake, and `Some(None)` if it has no cluster yet.
@@ -101,7 +101,7 @@ impl Session {
             version: Version::FIRST,
             build: None,
             actor: None,
-            sent_cluster_version: Version::FIRST,
+            sent_cluster_version: None,
             digest: None,
             cluster: None,
             member: None,

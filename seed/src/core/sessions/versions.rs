@@ -2,7 +2,7 @@
 
 use coterie_common::history::Actor;
 use coterie_common::wire::message::{MemberReport, SessionMessage, ViewDigest};
-use coterie_common::{Build, Feature, Message, Version};
+use coterie_common::{Build, Feature, Message, Version, VersionRange};
 
 use super::Sessions;
 use crate::core::context::Context;
@@ -32,27 +32,39 @@ impl Sessions {
         self.all.keys().copied().filter(|id| !self.supports_large_views(*id))
     }
 
-    /// Records the negotiated `version` and the client's `build`, and states this seed's versions in return. Only the
-    /// first statement on a session counts.
-    pub(crate) fn set_version(&mut self, cx: &mut Context, id: SessionId, version: Version, build: Build) {
+    /// Checks that the client on a session shares a version with this seed. A JSON client needs none.
+    pub(crate) fn check_versions(&self, cx: &Context, id: SessionId) -> Result<(), String> {
+        let Some(session) = self.all.get(&id).filter(|session| !session.is_json()) else { return Ok(()) };
+        let own = VersionRange::up_to(cx.config.max_version);
+        own.negotiate(Build::versions_of(session.build.as_ref())).map(drop)
+    }
+
+    /// Records the client's `build`. Only the first statement on a session counts.
+    ///
+    /// The seed states its own versions in return only if they share one. The client would otherwise report the mismatch
+    /// itself, and an earlier release names no remedy.
+    pub(crate) fn set_build(&mut self, cx: &mut Context, id: SessionId, build: Build) {
         let session = self.session(id);
         if session.build.is_some() {
             return;
         }
-        session.version = version;
+        let own = Build::own(cx.config.max_version);
+        let shared = own.versions.negotiate(build.versions);
         session.build = Some(build);
-        if let Some(message) = Message::announcement(cx.config.max_version) {
-            cx.emit(Effect::Send { to: id, message });
+        if let Ok(version) = shared {
+            session.version = version;
+            cx.emit(Effect::Send { to: id, message: Message::Versions(own) });
         }
     }
 
-    /// Announces the cluster version if the session does not have it yet. Both ends start from the first version.
+    /// Announces the cluster version if the session does not have it yet.
     pub(crate) fn send_cluster_version(&mut self, cx: &mut Context, registry: &Registry, id: SessionId) {
-        let session = self.session(id);
-        let message = SessionMessage::ClusterVersion(registry.version());
-        if session.version >= message.version() && session.sent_cluster_version != registry.version() {
-            session.sent_cluster_version = registry.version();
-            self.send(cx, id, message);
+        let (session, version) = (self.session(id), registry.version());
+        if session.version >= Version::OLDEST
+            && registry.has_current_rules()
+            && session.sent_cluster_version.replace(version) != Some(version)
+        {
+            self.send(cx, id, SessionMessage::ClusterVersion(version));
         }
     }
 

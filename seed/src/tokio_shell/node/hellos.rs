@@ -7,7 +7,7 @@ use coterie_common::net::Failure;
 use coterie_common::net::connection::Handover;
 use coterie_common::wire::codec::VERSION;
 use coterie_common::wire::message::{CloseReason, LogHello, MeshMessage, SeedHello, SeedId};
-use coterie_common::{Build, Message, VersionRange};
+use coterie_common::{Build, Message, Version, VersionRange};
 
 use super::Node;
 use super::connections::{ConnectionKind, SeedProcess};
@@ -251,7 +251,7 @@ impl Node {
     /// Closes the connections with seeds that do not support the cluster version. Such a seed was rolled back while
     /// the upgrade was being committed. This seed sends the reason in the next handshake.
     pub(super) fn close_outdated_seeds(&mut self) {
-        let version = self.core.registry().version();
+        let version = self.core.registry().version().max(Version::OLDEST);
         for id in self.connections.ids_where(ConnectionKind::is_mesh) {
             if self.connections.process_at(id).is_some() && !self.versions_at(id).contains(version) {
                 self.close_with_reason(

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 143] = [
+pub const MARKS: [&str; 142] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -83,6 +83,7 @@ pub const MARKS: [&str; 143] = [
     "programs_rolled_back",
     "upgrades_committed",
     "upgrades_refused",
+    "outdated_logs_raised",
     "upgrades_by_snapshot",
     "old_members_admitted",
     "stores_refused",
@@ -93,7 +94,6 @@ pub const MARKS: [&str; 143] = [
     // elections among members
     "campaigns_led",
     "campaigns_led_with_lease",
-    "campaigns_rejected",
     "campaigns_lost_resigned",
     "campaigns_lost_left",
     "campaigns_lost_removed",
@@ -150,7 +150,6 @@ pub const MARKS: [&str; 143] = [
     "exits_proved_by_supervisor",
     "exit_reports_lost",
     "exit_reports_ignored_as_late",
-    "exit_reports_ignored_by_version",
     // elections and fault sequences
     "elections_without_winner",
     "sequence_mass_return",

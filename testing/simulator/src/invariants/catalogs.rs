@@ -7,15 +7,12 @@
 //! it detects that. Its catalog may then name another epoch of its last change, until the next one. The same
 //! applies to a peer that starts with a saved view.
 //!
-//! A program that does not support services has an empty catalog, and one without registered instances has what an
-//! advertisement can express of them. `agreement` compares the seeds' registries.
+//! `agreement` compares the seeds' registries.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::{
-    Address, Advertisement, Catalog, Epoch, Instant, MemberId, Quota, ServiceInstance, Version,
-};
+use coterie_common::{Address, Advertisement, Catalog, Epoch, Instant, MemberId, Quota, ServiceInstance};
 use coterie_peer::core::Peer;
 
 use crate::check::invariant::Invariant;
@@ -30,37 +27,9 @@ pub(super) struct Catalogs {
     desired: BTreeMap<Address, Advertisement>,
     /// The last registered instances of each running application.
     registered: BTreeMap<Address, Vec<ServiceInstance>>,
-    /// The highest version of the program that was last installed on each host.
-    installed: BTreeMap<Address, Version>,
-    /// The highest version of the program that each host runs.
-    running: BTreeMap<Address, Version>,
     /// After a restore, the peers that have since started without a saved view, or shown the log's catalog with its epoch.
     exact_since_restore: Option<BTreeSet<Address>>,
     scoped: ScopedMembers,
-}
-
-/// Returns what a program of version 4 has instead of `catalog`.
-fn without_registrations(catalog: &Catalog) -> Catalog {
-    let mut older = catalog.clone();
-    members_with_endpoints(catalog).for_each(|member| older.set(member, catalog.of(member).cloned()));
-    older
-}
-
-/// Returns what a program of version 5 has instead of `catalog`.
-fn without_extensions(catalog: &Catalog) -> Catalog {
-    let mut older = catalog.clone();
-    for member in members_with_endpoints(catalog) {
-        older.set(member, catalog.advertised_by(member).cloned());
-        older.set_instances(member, catalog.registered_by(member).iter().map(|it| basic(it)).collect());
-    }
-    older
-}
-
-/// Returns `instance` without the fields of version 6.
-fn basic(instance: &ServiceInstance) -> ServiceInstance {
-    let mut basic = instance.clone();
-    (basic.reason, basic.consul) = (None, None);
-    basic
 }
 
 fn members_with_endpoints(catalog: &Catalog) -> impl Iterator<Item = MemberId> {
@@ -76,21 +45,6 @@ fn has_logged_advertisements(core: &Peer, truth: &Truth) -> bool {
 }
 
 impl Catalogs {
-    fn version_of(&self, peer: Address) -> Version {
-        self.running.get(&peer).copied().unwrap_or(Version::LATEST)
-    }
-
-    /// Returns the catalog that `peer` must have with the view at `epoch`.
-    fn expected<'a>(&self, peer: Address, epoch: Epoch, truth: &'a Truth) -> Cow<'a, Catalog> {
-        match truth.catalog_at(epoch).filter(|_| self.version_of(peer) >= Version::FOURTH) {
-            Some(logged) if self.version_of(peer) == Version::FOURTH => {
-                Cow::Owned(without_registrations(logged))
-            }
-            Some(logged) if self.version_of(peer) == Version::FIFTH => Cow::Owned(without_extensions(logged)),
-            logged => logged.map_or_default(Cow::Borrowed),
-        }
-    }
-
     /// Returns the advertisement of `peer` without the services that its token keeps out of the log.
     fn admissible_services(&self, peer: Address, truth: &Truth) -> Option<Advertisement> {
         let mut desired = self.desired.get(&peer)?.clone();
@@ -107,36 +61,27 @@ impl Catalogs {
 
     /// Describes how the log or the outcome at `peer` differs from the instances that its application has registered.
     fn find_missing_instances(&self, peer: Address, core: &Peer, truth: &Truth) -> Option<String> {
-        let mut desired = self.registered.get(&peer).cloned().unwrap_or_default();
-        if truth.registry().version() < Version::SIXTH {
-            desired = desired.iter().map(basic).collect();
-        }
+        let desired = self.registered.get(&peer).cloned().unwrap_or_default();
         let logged = truth.registry().registered_by(core.member()?);
         let errors = core.instances_outcome().map(|errors| errors.len());
-        let is_settled = if truth.registry().version() < Version::FIFTH {
-            // A draining peer holds its instances back while the seeds reject its drain.
-            errors == Some(desired.len()) || matches!(core.services_outcome(), Some(Err(_)))
-        } else {
-            let bounds = self.scoped.bounds_at(truth.registry(), peer);
-            let is_admissible = |instance: &&ServiceInstance| {
-                bounds.is_none_or(|(scope, usage)| {
-                    let fits = usage[Quota::Instances] < scope.quotas[Quota::Instances]
-                        && usage[Quota::InstanceBytes] + instance.size()
-                            <= scope.quotas[Quota::InstanceBytes];
-                    allows_instance(scope, peer.ip(), instance)
-                        && (fits || logged.iter().any(|it| it.id == instance.id))
-                })
-            };
-            logged.iter().map(AsRef::as_ref).eq(desired.iter().filter(is_admissible))
-                && errors == Some(desired.len() - logged.len())
+        let bounds = self.scoped.bounds_at(truth.registry(), peer);
+        let is_admissible = |instance: &&ServiceInstance| {
+            bounds.is_none_or(|(scope, usage)| {
+                let fits = usage[Quota::Instances] < scope.quotas[Quota::Instances]
+                    && usage[Quota::InstanceBytes] + instance.size() <= scope.quotas[Quota::InstanceBytes];
+                allows_instance(scope, peer.ip(), instance)
+                    && (fits || logged.iter().any(|it| it.id == instance.id))
+            })
         };
+        let is_settled = logged.iter().map(AsRef::as_ref).eq(desired.iter().filter(is_admissible))
+            && errors == Some(desired.len() - logged.len());
         (!is_settled).then(|| {
             format!("{peer} registers {desired:?} with {errors:?} errors, and the log has {logged:?}")
         })
     }
 
     fn compare(&self, peer: Address, epoch: Epoch, catalog: &Catalog, truth: &Truth) -> Result<(), String> {
-        let logged = &*self.expected(peer, epoch, truth);
+        let logged = &*truth.catalog_at(epoch).map_or_default(Cow::Borrowed);
         let may_keep_epoch = self.exact_since_restore.as_ref().is_some_and(|exact| !exact.contains(&peer));
         let has_same_services = || {
             let mut catalog = catalog.clone();
@@ -165,7 +110,7 @@ impl Invariant for Catalogs {
             Observed::CatalogHeld { peer, epoch, catalog } if !truth.may_be_stale(peer) => {
                 if self.exact_since_restore.is_some()
                     && truth.catalog_at(epoch).is_some()
-                    && *self.expected(peer, epoch, truth) == *catalog
+                    && *truth.catalog_at(epoch).map_or_default(Cow::Borrowed) == *catalog
                     && let Some(exact) = &mut self.exact_since_restore
                 {
                     exact.insert(peer);
@@ -179,14 +124,10 @@ impl Invariant for Catalogs {
             Observed::InstancesSet { peer, instances } => {
                 self.registered.insert(peer, instances.to_vec());
             }
-            Observed::Installed { host, max_version } => {
-                self.installed.insert(host.address(), max_version);
-            }
             Observed::Started { host } => {
                 self.desired.remove(&host.address());
                 self.exact_since_restore.iter_mut().for_each(|exact| _ = exact.insert(host.address()));
                 self.registered.remove(&host.address());
-                self.running.extend(self.installed.get_key_value(&host.address()));
             }
             Observed::HasSavedView { peer } => {
                 self.exact_since_restore.iter_mut().for_each(|exact| _ = exact.remove(&peer));
@@ -199,8 +140,7 @@ impl Invariant for Catalogs {
     fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
         let registry = truth.registry();
         processes.peers.iter().find_map(|(peer, core)| {
-            // `restores` requires that a stale peer detects the restore, but excuses the catalog beside older programs.
-            // That excuse does not extend to registered instances.
+            // `restores` requires that a stale peer detects the restore.
             let core =
                 core.filter(|core| !truth.may_be_stale(*peer) || has_logged_advertisements(core, truth))?;
             if let Err(difference) = self.compare(*peer, core.view().epoch, core.catalog()?, truth) {
@@ -212,12 +152,6 @@ impl Invariant for Catalogs {
             let admissible = self.admissible_services(*peer, truth);
             let desired = admissible.as_ref().filter(|desired| !desired.is_empty());
             let outcome = core.services_outcome();
-            if registry.version() < Version::FOURTH || self.version_of(*peer) < Version::FOURTH {
-                let is_rejected = matches!(outcome, Some(Err(_)));
-                return desired
-                    .filter(|_| !is_rejected)
-                    .map(|_| format!("{peer} does not know of its rejection"));
-            }
             let logged =
                 truth.catalog_at(registry.epoch()).and_then(|catalog| catalog.advertised_by(core.member()?));
             (logged != desired || outcome != Some(Ok(()))).then(|| {

@@ -1,9 +1,12 @@
 //! The cluster version never decreases, and all seeds have the same version at the same log index. A restore of all
-//! seeds returns to the version of the backup.
+//! seeds returns to the version of the backup. No entry needs a higher version than the log has, so a leader raises an
+//! outdated log before it proposes anything else.
 
 use std::collections::BTreeMap;
 
 use coterie_common::{Instant, Version};
+use coterie_seed::core::Payload;
+use coterie_seed::core::entry::Body;
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
@@ -17,7 +20,7 @@ pub(super) struct ClusterVersion {
 
 impl ClusterVersion {
     fn version_at(&self, index: u64) -> Version {
-        self.raised_at.range(..=index).next_back().map_or(Version::FIRST, |(_, version)| *version)
+        self.raised_at.range(..=index).next_back().map_or_default(|(_, version)| *version)
     }
 }
 
@@ -28,6 +31,12 @@ impl Invariant for ClusterVersion {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match observed {
+            Observed::Committing { payload: Payload::Entry(entry), .. } => {
+                let has = truth.registry().version();
+                if entry.version > has && !matches!(entry.body, Body::Bootstrap { .. } | Body::Upgrade(_)) {
+                    return Err(format!("{entry} needs version {}, but the log is at {has}", entry.version));
+                }
+            }
             Observed::Committed { index, .. } => {
                 let before = self.version_at(*index);
                 let after = truth.registry().version();

@@ -1,13 +1,13 @@
 //! A member receives each broadcast, or a notice that it may have missed some.
 //!
 //! The check covers the broadcasts during faults whose process is a member at the end, and the receivers that then
-//! have a path of peers of version 6 to it. Notices that name the origin must count every message that did not arrive.
+//! have a path to it. Notices that name the origin must count every message that did not arrive.
 //! If the sender has rejoined since, any later notice that names its address is enough.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use coterie_common::{Address, Instant, MemberId, RunId, Version};
+use coterie_common::{Address, Instant, MemberId, RunId};
 use coterie_peer::core::Missed;
 
 use super::overlay::overlay_components;
@@ -20,8 +20,6 @@ use crate::check::truth::Truth;
 pub(super) struct DeliveredOrMissed {
     /// The processes that have been admitted.
     receivers: BTreeMap<Address, Receiver>,
-    /// The hosts that have had a program before version 6.
-    older: BTreeSet<Address>,
 }
 
 #[derive(Default)]
@@ -41,9 +39,6 @@ impl Invariant for DeliveredOrMissed {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         match *observed {
-            Observed::Installed { host, max_version } if max_version < Version::SIXTH => {
-                self.older.insert(host.address());
-            }
             Observed::Started { host } => {
                 self.receivers.remove(&host.address());
                 for receiver in self.receivers.values_mut() {
@@ -77,7 +72,7 @@ impl Invariant for DeliveredOrMissed {
     }
 
     fn find_unconverged(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
-        let peers = || processes.peers.iter().copied().filter(|(address, _)| !self.older.contains(address));
+        let peers = || processes.peers.iter().copied();
         let members: BTreeSet<_> =
             peers().filter_map(|(_, core)| Some((core?.member()?, core?.run_id()))).collect();
         for component in overlay_components(peers()) {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::wire::message::{OwnAction, OwnRequest};
-use coterie_common::{Campaign, CampaignUpdate, Instant, MemberId, Version};
+use coterie_common::{Campaign, CampaignUpdate, Instant, MemberId};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload, Registry};
 
@@ -27,9 +27,6 @@ pub(super) struct LeaderOrder {
     latest: BTreeMap<String, Campaign>,
     /// `latest` before the current recovery lost entries. The successor's tokens must exceed these too.
     lost: BTreeMap<String, Campaign>,
-    /// Whether all seeds were restored. A member then repeats its lost campaigns in one entry. Below version 6 they
-    /// share a token, and `leaders_agree` checks that only one of them leads with it.
-    is_restored: bool,
 }
 
 impl LeaderOrder {
@@ -48,7 +45,6 @@ impl LeaderOrder {
         if let Some(next) = kept.first_mut()
             && *next != before[0]
             && after[0].token == index
-            && registry.version() >= Version::SIXTH
         {
             next.token = index;
         }
@@ -71,10 +67,7 @@ impl LeaderOrder {
     fn check_tokens(&mut self, registry: &Registry) -> Result<(), String> {
         for (election, leader) in registry.leaders().elections {
             let Some(previous) = self.latest.insert(election.clone(), leader) else { continue };
-            let is_repeated = self.is_restored
-                && registry.version() < Version::SIXTH
-                && (previous.member, previous.token) == (leader.member, leader.token);
-            if previous != leader && leader.token <= previous.token && !is_repeated {
+            if previous != leader && leader.token <= previous.token {
                 return Err(format!("{leader:?} follows {previous:?} in {election} without a higher token"));
             }
         }
@@ -127,7 +120,6 @@ impl Invariant for LeaderOrder {
             }
             Observed::SeedsRestored { .. } => {
                 self.latest = registry.leaders().elections;
-                self.is_restored = true;
             }
             _ => {}
         }

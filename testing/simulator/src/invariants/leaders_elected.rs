@@ -1,12 +1,12 @@
 //! After healing, every election with a live candidate has exactly one leader, which knows that it leads. The registry
 //! holds exactly the live campaigns, every resignation is confirmed, and every peer knows the leaders.
 //!
-//! A cluster below the third version rejects every candidate instead. `scopes` checks the refusals by a token.
+//! `scopes` checks the refusals by a token.
 //! No campaign is rejected for another reason, because the simulated applications stay within the cluster's limits.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use coterie_common::{Address, Instant, Version};
+use coterie_common::{Address, Instant};
 use coterie_peer::core::CampaignState;
 use coterie_seed::core::Registry;
 
@@ -16,15 +16,10 @@ use crate::check::observed::Observed;
 use crate::check::processes::Processes;
 use crate::check::scoped_members::is_by_token;
 use crate::check::truth::Truth;
-use crate::check::versions::KnownVersions;
-use crate::model::host::Host;
 
 #[derive(Default)]
 pub(super) struct LeadersElected {
     campaigns: OpenCampaigns,
-    versions: KnownVersions,
-    /// The peers whose present process has had a campaign rejected.
-    rejected: BTreeSet<Address>,
 }
 
 impl LeadersElected {
@@ -58,16 +53,10 @@ impl Invariant for LeadersElected {
     }
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
-        self.versions.observe(observed);
-        match *observed {
-            Observed::CampaignChanged { id, state: CampaignState::Rejected(rejection) } => {
-                if !rejection.detail.contains("coterie upgrade") && !is_by_token(rejection) {
-                    return Err(format!("a valid campaign was rejected: {rejection}"));
-                }
-                self.rejected.extend(self.campaigns.get(id).map(|campaign| campaign.peer));
-            }
-            Observed::Started { host } => drop(self.rejected.remove(&host.address())),
-            _ => {}
+        if let Observed::CampaignChanged { state: CampaignState::Rejected(rejection), .. } = *observed
+            && !is_by_token(rejection)
+        {
+            return Err(format!("a valid campaign was rejected: {rejection}"));
         }
         self.campaigns.observe(observed);
         Ok(())
@@ -75,18 +64,10 @@ impl Invariant for LeadersElected {
 
     fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
         let registry = truth.registry();
-        if registry.version() < Version::THIRD {
-            let mut candidates = self.campaigns.iter().filter(|campaign| !campaign.has_resigned);
-            let waiting = candidates.find(|campaign| !self.rejected.contains(&campaign.peer))?;
-            return Some(format!("the old cluster has not rejected the campaign of {}", waiting.peer));
-        }
         let leaders = registry.leaders();
-        let has_elections = |peer: Address| {
-            Host::at(peer).is_none_or(|host| self.versions.max_version(host) >= Version::THIRD)
-        };
         self.find_mismatch(registry).or_else(|| {
             processes.peers.iter().find_map(|(peer, core)| {
-                let known = core.filter(|_| has_elections(*peer))?.leaders();
+                let known = (*core)?.leaders();
                 (*known != leaders).then(|| format!("{peer} names {known:?}, but the log has {leaders:?}"))
             })
         })

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::{Address, Instant, MemberId, Version};
+use coterie_common::{Address, Instant, MemberId};
 use coterie_peer::core::CampaignState;
 
 use crate::check::campaigns::{OpenCampaign, OpenCampaigns};
@@ -49,7 +49,7 @@ impl Invariant for LeadersReplaced {
     }
 
     fn find_blocked(&self, now: Instant, truth: &Truth) -> Option<String> {
-        if !self.has_leases || truth.registry().version() < Version::FIFTH {
+        if !self.has_leases {
             return None;
         }
         let led: BTreeSet<&String> =

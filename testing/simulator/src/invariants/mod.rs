@@ -19,7 +19,6 @@ mod durability;
 mod epochs;
 mod evidence;
 mod followers;
-mod frame_versions;
 mod idle_shards;
 mod lapses;
 mod leader_order;
@@ -94,7 +93,6 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<one_history::OneHistory>::default(),
         Box::<not_silent::NotSilent>::default(),
         Box::<followers::Followers>::default(),
-        Box::<frame_versions::FrameVersions>::default(),
         Box::<cluster_version::ClusterVersion>::default(),
         Box::<bootstrap_version::BootstrapVersion>::default(),
         Box::<upgrades::Upgrades>::default(),

@@ -1,4 +1,4 @@
-//! No member is removed because of a version. All simulated programs share the first version, so no node may close a
+//! No member is removed because of a version. All simulated programs share the oldest version, so no node may close a
 //! peer's connection for that reason either.
 //!
 //! The cause of a removal is not observable. So this checks that `accuracy` holds for the members whose program is

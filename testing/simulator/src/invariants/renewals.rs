@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coterie_common::wire::message::{Renewal, RenewalMessage, SessionMessage};
-use coterie_common::{Address, Instant, Scope, Timestamp, Version};
+use coterie_common::{Address, Instant, Scope, Timestamp};
 use coterie_seed::core::entry::{Applied, Body, Outcome};
 use coterie_seed::core::{Entry, Payload, Registry};
 
@@ -88,9 +88,7 @@ impl Invariant for Renewals {
     fn find_unconverged(&self, _processes: &Processes<'_>, truth: &Truth) -> Option<String> {
         let registry = truth.registry();
         let is_waiting = |renewal: &&Renewal| {
-            registry.version() >= Version::SIXTH
-                && registry.needs_votes(renewal)
-                && registry.check_renewal(renewal, None).is_ok()
+            registry.needs_votes(renewal) && registry.check_renewal(renewal, None).is_ok()
         };
         let waiting = self.presented.values().find(is_waiting)?;
         Some(format!("the new token of {} is valid but is not recorded", waiting.member))

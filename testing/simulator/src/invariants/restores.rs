@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::{Address, Incarnation, Instant, MemberId, Version};
+use coterie_common::{Address, Incarnation, Instant, MemberId};
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
@@ -16,8 +16,6 @@ use crate::check::truth::Truth;
 pub(super) struct Restores {
     /// The peers that had a view, leaders or a shard table outside the present history since their last reset.
     diverged: BTreeSet<Address>,
-    /// Whether a program before version 5 has run. Its history check misses a difference in the catalog alone.
-    has_old_program: bool,
 }
 
 impl Invariant for Restores {
@@ -28,7 +26,6 @@ impl Invariant for Restores {
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match observed {
             Observed::Started { host } => drop(self.diverged.remove(&host.address())),
-            Observed::Installed { max_version, .. } => self.has_old_program |= *max_version < Version::FIFTH,
             Observed::ViewChanged { peer, view, .. } | Observed::SurvivedRestore { peer, view }
                 if truth.may_be_stale(*peer) && !truth.has_view(view) =>
             {
@@ -60,9 +57,6 @@ impl Invariant for Restores {
     fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
         processes.peers.iter().find_map(|(address, core)| {
             let view = core.filter(|_| truth.may_be_stale(*address))?.view();
-            if self.has_old_program && truth.has_view(view) {
-                return None;
-            }
             Some(format!("{address} has the view [{view}], but the seeds have [{}]", truth.registry().view()))
         })
     }

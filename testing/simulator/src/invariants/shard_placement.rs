@@ -8,11 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coterie_common::Instant;
 use coterie_common::state::record::{Record, RecordUpdate};
 use coterie_common::state::rendezvous::{ShardHash, member_hash};
 use coterie_common::state::shard_group::{Candidacy, CandidateId, CandidateSummary, Owner};
 use coterie_common::wire::message::OwnAction;
-use coterie_common::{Instant, Version};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload};
 
@@ -87,9 +87,7 @@ impl ShardPlacement {
             let rank =
                 |id: CandidateId| self.names.get(&id).map(|hash| ShardHash::of_group(name).score(*hash));
             let mut others = after.candidates.iter().filter(|it| it.id != id);
-            let (is_new, version) =
-                (self.known.insert((name.clone(), member_hash(member))), truth.registry().version());
-            if (version == Version::SIXTH || (version > Version::SIXTH && is_new))
+            if self.known.insert((name.clone(), member_hash(member)))
                 && candidacies.iter().any(|other| other.group != *name)
                 && !after.has_declines
                 && self.reachable(after).count() == after.candidates.len()
@@ -211,9 +209,7 @@ impl Invariant for ShardPlacement {
                     self.record_declines(&update, truth);
                     self.check_spread(&update, truth)?;
                 }
-                for (name, after) in
-                    truth.shard_groups().iter().filter(|_| truth.registry().version() >= Version::SIXTH)
-                {
+                for (name, after) in truth.shard_groups() {
                     self.check_owners(index, name, after, truth)?;
                     if let Some(before) = self.before.get(name) {
                         self.check_requests(name, before, after, truth)?;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use coterie_common::state::record::{Topic, TopicState};
 use coterie_common::state::shard_group::ShardTable;
 use coterie_common::wire::message::SessionMessage;
-use coterie_common::{Address, Instant, Message, Version};
+use coterie_common::{Address, Instant, Message};
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
@@ -68,14 +68,12 @@ impl Invariant for ShardWatchers {
     }
 
     fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
-        let is_supported = truth.registry().version() >= Version::FIFTH;
         self.watched.iter().find_map(|(peer, group)| {
             let core = processes.peers.iter().find(|(address, _)| address == peer)?.1?;
             match core.topic(&Topic::shard_group(group)) {
                 Some(Ok(state)) => {
                     compare(*peer, group, &state, truth.shard_groups().get(group).map(|it| &*it.table)).err()
                 }
-                Some(Err(_)) if !is_supported => None,
                 other => Some(format!("{peer} watches {group}, and has {other:?}")),
             }
         })

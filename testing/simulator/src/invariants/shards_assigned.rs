@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use coterie_common::state::record::RecordUpdate;
 use coterie_common::wire::message::{OwnAction, OwnRequest};
-use coterie_common::{Address, Instant, MemberId, RejectReason, Version};
+use coterie_common::{Address, Instant, MemberId, RejectReason};
 use coterie_peer::core::CandidacyEvent;
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload};
@@ -147,7 +147,7 @@ impl Invariant for ShardsAssigned {
     }
 
     fn find_blocked(&self, now: Instant, truth: &Truth) -> Option<String> {
-        if !self.has_leases || truth.registry().version() < Version::FIFTH {
+        if !self.has_leases {
             return None;
         }
         let is_reachable = |it: &&OpenCandidacy| {
@@ -173,11 +173,6 @@ impl Invariant for ShardsAssigned {
                 return Some(format!("the candidacy of {peer} in {group} is neither accepted nor rejected"));
             }
         }
-        // A restore can take the cluster back to a version without shard groups. The candidates then wait for an upgrade.
-        let is_supported = truth.registry().version() >= Version::FIFTH;
-        is_supported
-            .then(|| self.find_other_candidates(truth))
-            .flatten()
-            .or_else(|| self.find_other_owners(truth))
+        self.find_other_candidates(truth).or_else(|| self.find_other_owners(truth))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use coterie_common::state::record::{Record, RecordUpdate};
 use coterie_common::wire::message::OwnAction;
-use coterie_common::{Instant, Timestamp, Version};
+use coterie_common::{Instant, Timestamp};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload};
 
@@ -54,9 +54,7 @@ impl Invariant for StoppedWork {
         self.sent.observe(observed);
         let registry = truth.registry();
         match *observed {
-            Observed::Committing { payload: Payload::Entry(Entry { body, .. }), .. }
-                if registry.version() >= Version::SIXTH =>
-            {
+            Observed::Committing { payload: Payload::Entry(Entry { body, .. }), .. } => {
                 let groups = truth.shard_groups().iter().filter(|(_, group)| !group.candidates.is_empty());
                 self.groups = groups
                     .map(|(name, group)| {

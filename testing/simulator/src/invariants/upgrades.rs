@@ -2,7 +2,7 @@
 //!
 //! A seed may have been rolled back since its last statement, which the leader cannot know.
 
-use coterie_common::Instant;
+use coterie_common::{Instant, Version};
 use coterie_seed::core::entry::Body;
 
 use crate::check::invariant::Invariant;
@@ -24,6 +24,10 @@ impl Invariant for Upgrades {
         self.versions.observe(observed);
         let Observed::VersionProposed { by, id, registry, entry } = observed else { return Ok(()) };
         let Body::Upgrade(target) = entry.body else { return Ok(()) };
+        // Every seed that runs supports it.
+        if target == Version::OLDEST {
+            return Ok(());
+        }
         for seed in registry.seeds().keys().copied().chain(registry.voters()) {
             let stated = self.versions.stated_to(*by, *id, seed);
             if !stated.is_some_and(|versions| versions.contains(target)) {

@@ -117,8 +117,6 @@ pub enum InjectedBug {
     ResetsAreNotReported,
     /// A peer does not report changes of tags to the application.
     UpdatesAreNotReported,
-    /// Seeds assume that every peer supports the latest version.
-    SessionsAssumeLatestVersion,
     /// Seeds assume that every other seed supports the latest version.
     SeedsAssumeLatestVersion,
     /// Seeds ignore the versions that other seeds state.
@@ -133,7 +131,7 @@ pub enum InjectedBug {
     LatestCampaignLeads,
     /// A new campaign leads at once if the known leaders name an earlier campaign of the same member.
     CampaignNumbersIgnored,
-    /// A peer lists each campaign twice in its updates, so that two campaigns get the same token.
+    /// A peer lists each campaign twice in its updates, so that one entry adds both. The registry makes that harmless.
     CampaignsShareToken,
     /// A leader does not check its lease.
     LeadershipIgnoresLease,
@@ -241,7 +239,7 @@ impl InjectedBug {
 
     /// The bugs that random runs detect, each with the invariant that detects it. The other bugs need specific
     /// scenarios, such as those in `testing/simulator/tests/long/races.rs`.
-    pub const ALL: [(InjectedBug, &'static str); 53] = [
+    pub const ALL: [(InjectedBug, &'static str); 51] = [
         (InjectedBug::PushLeavesOneOut, "agreement"),
         (InjectedBug::CommittedEntryLost, "durability"),
         (InjectedBug::VoteWithoutProbe, "no_unilateral_death"),
@@ -273,7 +271,6 @@ impl InjectedBug {
         (InjectedBug::ReadsDenyMembership, "restores"),
         (InjectedBug::ResetsAreNotReported, "followers"),
         (InjectedBug::UpdatesAreNotReported, "followers"),
-        (InjectedBug::SessionsAssumeLatestVersion, "frame_versions"),
         (InjectedBug::SeedsAssumeLatestVersion, "upgrades"),
         (InjectedBug::SeedVersionsIgnored, "bootstrap_version"),
         (InjectedBug::UpgradeSkipped, "cluster_version"),
@@ -281,7 +278,6 @@ impl InjectedBug {
         (InjectedBug::OldPeersNotUnderstood, "old_members"),
         (InjectedBug::LatestCampaignLeads, "leaders_agree"),
         (InjectedBug::CampaignNumbersIgnored, "leaders_agree"),
-        (InjectedBug::CampaignsShareToken, "leader_order"),
         (InjectedBug::LeadershipIgnoresLease, "leaders_exclusive"),
         (InjectedBug::ResignationsDropped, "leaders_elected"),
         (InjectedBug::CatalogLeavesOneOut, "catalogs"),

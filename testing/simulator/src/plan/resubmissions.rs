@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use coterie_common::Version;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -28,10 +27,6 @@ pub(super) fn prepend(rng_seed: u64, swarm: &mut Swarm, faults: &mut Vec<(u64, F
         !swarm.lease.is_zero() && swarm.peers > 1 && swarm.seeds % 2 == 1 && swarm.old_programs.is_empty();
     if !is_possible || !rng.random_bool(HAS_SEQUENCE) {
         return;
-    }
-    // From version 6 the registry would hide a fault of the peer.
-    if rng.random_bool(0.7) {
-        swarm.old_programs.insert(Host::Seed(0), Version::FIFTH);
     }
     let lease = swarm.lease.as_millis() as u64;
     let cut = |first: usize| Fault::CutOutgoing(1, (first..=swarm.seeds).map(Host::Seed).collect());

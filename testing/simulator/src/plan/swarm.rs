@@ -159,6 +159,9 @@ pub struct Swarm {
     pub lease: Duration,
     /// The highest version of each host that starts with an old program. The others support the latest version.
     pub old_programs: BTreeMap<Host, Version>,
+    /// Whether the log begins below the oldest version, as that of an earlier release does. The first leader must raise it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_outdated_log: bool,
     /// The time until an operator upgrades a seed that is too old for its cluster.
     pub outdated_for: Duration,
     /// The groups of peers that join with a scoped token. They need a secure cluster of the latest version.
@@ -228,6 +231,7 @@ impl Swarm {
             is_secure: false,
             lease: Duration::ZERO,
             old_programs: BTreeMap::new(),
+            has_outdated_log: false,
             outdated_for: OUTDATED_FOR,
             teams: Vec::new(),
             pause_tolerances: BTreeMap::new(),
@@ -284,6 +288,7 @@ impl Swarm {
             is_secure: false,
             lease: Duration::ZERO,
             old_programs: BTreeMap::new(),
+            has_outdated_log: false,
             outdated_for: OUTDATED_FOR,
             teams: Vec::new(),
             pause_tolerances: BTreeMap::new(),

@@ -16,6 +16,9 @@ use crate::model::host::Host;
 /// The share of plans with mixed versions. In the others, every node supports the latest version throughout.
 const IS_MIXED: f64 = 0.35;
 
+/// The share of the mixed plans whose log begins below the oldest version.
+const HAS_OUTDATED_LOG: f64 = 0.3;
+
 /// Decides whether the plan with this RNG seed has mixed versions. If so, sets the old programs in `swarm` and returns
 /// the additional faults, unsorted. No fault names a version above `latest`.
 pub(super) fn generate(rng_seed: u64, swarm: &mut Swarm, latest: Version) -> Vec<(u64, Fault)> {
@@ -32,6 +35,7 @@ pub(super) fn generate(rng_seed: u64, swarm: &mut Swarm, latest: Version) -> Vec
         }
     }
     swarm.outdated_for = Duration::from_millis(rng.random_range(100..15_000));
+    swarm.has_outdated_log = rng.random_bool(HAS_OUTDATED_LOG);
     let until = swarm.chaos.as_millis() as u64;
     let mut generator = Generator { rng, swarm, latest, until, faults: Vec::new() };
     generator.add_rollouts();
@@ -42,10 +46,10 @@ pub(super) fn generate(rng_seed: u64, swarm: &mut Swarm, latest: Version) -> Vec
 
 /// Samples a version below `latest`.
 fn old_version(rng: &mut ChaCha8Rng, latest: Version) -> Version {
-    Version(rng.random_range(Version::FIRST.0..latest.0))
+    Version(rng.random_range(Version::OLDEST.0..latest.0))
 }
 
-/// Samples a version above the first.
+/// Samples a version above the oldest.
 fn new_version(rng: &mut ChaCha8Rng, latest: Version) -> Version {
     Version(old_version(rng, latest).0 + 1)
 }
@@ -63,7 +67,7 @@ impl Generator<'_> {
     /// Adds up to one rollout per version. A rollout restarts every seed with a newer program and requests the upgrade.
     fn add_rollouts(&mut self) {
         let mut at = self.rng.random_range(0..self.until / 3);
-        for version in (Version::SECOND.0..=self.latest.0).map(Version) {
+        for version in (Version::OLDEST.0 + 1..=self.latest.0).map(Version) {
             if self.rng.random_bool(0.15) {
                 continue;
             }
@@ -150,7 +154,7 @@ impl Generator<'_> {
     fn add_scattered(&mut self) {
         for _ in 0..self.rng.random_range(0..16) {
             let at = self.rng.random_range(100..self.until);
-            let version = Version(self.rng.random_range(Version::FIRST.0..=self.latest.0));
+            let version = Version(self.rng.random_range(Version::OLDEST.0..=self.latest.0));
             let seed = self.rng.random_range(0..self.swarm.seeds + SPARE_SEEDS);
             let peer = self.rng.random_range(0..self.swarm.peers);
             match self.rng.random_range(0..4) {

@@ -12,8 +12,6 @@ pub(super) struct Applications {
     /// The peer of each campaign that has not reached a final state. That includes the resigned ones.
     open: BTreeMap<CampaignId, usize>,
     last_id: u64,
-    /// The peers that had a campaign rejected and have not led since.
-    rejected: BTreeSet<usize>,
     /// The peers whose idle tasks are scheduled to campaign again.
     retrying: BTreeSet<usize>,
 }
@@ -70,14 +68,5 @@ impl Applications {
 
     pub(super) fn end_retry(&mut self, peer: usize) {
         self.retrying.remove(&peer);
-    }
-
-    pub(super) fn record_rejection(&mut self, peer: usize) {
-        self.rejected.insert(peer);
-    }
-
-    /// Returns whether a campaign of `peer` was rejected since the last call.
-    pub(super) fn take_rejection(&mut self, peer: usize) -> bool {
-        self.rejected.remove(&peer)
     }
 }

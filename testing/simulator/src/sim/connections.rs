@@ -392,7 +392,6 @@ impl Simulation {
             let ends = [self.end(host), self.end(seed)];
             let id = self.traffic.connections.open(ends, Purpose::Session(slot));
             self.traffic.insert_session(from, slot, id);
-            self.tamper_with_new_session(id, host);
             PeerInput::SessionUp { seed: slot }
         } else {
             PeerInput::SessionDown { seed: slot, reason: "is down".to_owned() }

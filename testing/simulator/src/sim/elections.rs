@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use coterie_common::Version;
 use coterie_peer::core::{CampaignId, CampaignState, Input, LossReason};
 
 use super::Simulation;
 use super::phases::RunPhase;
 use super::queue::SimEvent;
 use crate::check::observed::Observed;
-use crate::check::scoped_members::is_by_token;
 use crate::model::host::Host;
 use crate::plan::injected_bug::InjectedBug;
 
@@ -30,10 +28,10 @@ impl Simulation {
         self.start_campaigns(peer);
     }
 
-    /// Makes the idle tasks of a peer campaign, if its program runs and has elections.
+    /// Makes the idle tasks of a peer campaign, if its program runs.
     pub(super) fn start_campaigns(&mut self, index: usize) {
         let host = Host::Peer(index);
-        if !self.has_process(host) || self.max_version(host) < Version::THIRD {
+        if !self.has_process(host) {
             return;
         }
         let start = self.peers[index].start;
@@ -66,9 +64,6 @@ impl Simulation {
         let pause = match state {
             CampaignState::Waiting => return,
             CampaignState::Leading { needs_lease, .. } => {
-                if self.applications.take_rejection(index) {
-                    marks.hit("campaigns_led_after_rejection");
-                }
                 return marks.hit(if *needs_lease { "campaigns_led_with_lease" } else { "campaigns_led" });
             }
             CampaignState::Lost(reason) => {
@@ -76,14 +71,7 @@ impl Simulation {
                 (!matches!(reason, LossReason::Left | LossReason::Resigned)).then_some(AFTER_LOSS)
             }
             // A token may refuse a campaign forever, so the task stops trying when fault injection ends.
-            CampaignState::Rejected(rejection) if is_by_token(rejection) => {
-                matches!(self.phase, RunPhase::Chaos).then_some(AFTER_REJECTION)
-            }
-            CampaignState::Rejected(_) => {
-                marks.hit("campaigns_rejected");
-                self.applications.record_rejection(index);
-                Some(AFTER_REJECTION)
-            }
+            CampaignState::Rejected(_) => matches!(self.phase, RunPhase::Chaos).then_some(AFTER_REJECTION),
         };
         self.applications.end_campaign(id);
         if let Some(pause) = pause.filter(|_| self.applications.begin_retry(index)) {

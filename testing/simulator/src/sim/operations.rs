@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coterie_common::wire::message::{Revocation, Revoked, SeedChange, SeedId, SessionMessage};
-use coterie_common::{Build, Epoch, Instant, MemberId, Message, RunId, Version, Wire, majority};
+use coterie_common::{Epoch, Instant, MemberId, RunId, majority};
 use coterie_seed::core::entry::Body;
-use coterie_seed::core::{Entry, Input, SessionId};
+use coterie_seed::core::{Entry, SessionId};
 use rand::seq::IteratorRandom;
 
 use super::Simulation;
@@ -45,9 +45,7 @@ impl Simulation {
     /// Sends an operator's request to the first seed that can handle it.
     fn request_change(&mut self, change: SeedChange) {
         let Some(index) = self.seeds.iter().position(SeedHost::is_ready) else { return };
-        let start = self.seeds[index].process.start;
-        let message = Message::Session(SessionMessage::ChangeSeeds(change));
-        self.step_seed(index, start, Input::Session { session: OPERATOR, wire: Wire::Native, message });
+        self.send_as_client(index, OPERATOR, SessionMessage::ChangeSeeds(change));
     }
 
     pub(super) fn add_seed(&mut self, index: usize) {
@@ -71,9 +69,7 @@ impl Simulation {
         let intact = self.seeds.iter().filter(is_seed).filter(is_intact).count();
         let listed = self.seeds.iter().take(self.plan.swarm.seeds).filter(is_seed).filter(is_intact).count();
         if intact > SEEDS_LEFT && listed > LISTED_LEFT && !self.is_removing() {
-            let keeps_tokens =
-                index % 2 == 1 && registry.version().supports(coterie_common::Feature::RecordedTokens);
-            let removal = if keeps_tokens { SeedChange::RemoveKeepingTokens } else { SeedChange::Remove };
+            let removal = if index % 2 == 1 { SeedChange::RemoveKeepingTokens } else { SeedChange::Remove };
             self.operator.record_removal(self.now);
             self.request_change(removal(Host::Seed(index).address().to_string()));
         }
@@ -290,16 +286,15 @@ impl Simulation {
         };
         let has_former_session = self.traffic.seed_ends(index).any(is_former);
         let has_former_cluster = core.cluster().is_some_and(|own| Some(own) != truth.registry().cluster());
-        // The views of two histories can be equal while their catalogs differ. An older program has no catalog.
+        // The views of two histories can be equal while their catalogs differ.
         let has_former_services = || {
             let logged = truth.catalog_at(core.view().epoch);
             let held = core.catalog().filter(|held| held.epoch > Epoch(0));
-            let has_instances = self.max_version(Host::Peer(index)) >= Version::FIFTH;
             held.is_some_and(|held| {
                 core.view().members().any(|it| {
                     let registered = logged.map_or_default(|all| all.registered_by(it.id));
                     held.of(it.id) != logged.and_then(|all| all.of(it.id))
-                        || (has_instances && held.registered_by(it.id) != registered)
+                        || held.registered_by(it.id) != registered
                 })
             })
         };
@@ -349,10 +344,7 @@ impl Simulation {
         let member = member.id;
         let revoked = kind(member);
         self.operator.record_revocation(peer);
-        // A restore or a recovery can undo an upgrade, and the seeds would then reject the request for good.
-        if revoked.version() <= self.lowest_restorable_version() {
-            self.observe(&Observed::Revoking { member, run_id });
-        }
+        self.observe(&Observed::Revoking { member, run_id });
         self.request_revocation(revoked, run_id);
     }
 
@@ -383,18 +375,6 @@ impl Simulation {
         }
     }
 
-    /// Returns the lowest cluster version that this run can still have.
-    fn lowest_restorable_version(&self) -> Version {
-        let restores = |(_, fault): &(u64, Fault)| {
-            matches!(fault, Fault::RestoreSeeds(_) | Fault::ForceNewCluster | Fault::RecoverFrom(_))
-        };
-        if self.plan.faults.iter().any(restores) {
-            Version::FIRST
-        } else {
-            self.checker.truth().registry().version()
-        }
-    }
-
     /// Sends the revocation to a random seed if its target is a member. Repeats for the rest of the run, because a
     /// restore can bring the member back.
     pub(super) fn request_revocation(&mut self, revoked: Revoked, run_id: RunId) {
@@ -403,22 +383,14 @@ impl Simulation {
         if self.checker.truth().registry().member(member).is_none_or(|known| known.life != run_id) {
             return;
         }
-        let is_ready = |index: &usize| {
-            self.seeds[*index].is_ready() && self.max_version(Host::Seed(*index)) >= revoked.version()
-        };
+        let is_ready = |index: &usize| self.seeds[*index].is_ready();
         let ready: Vec<usize> = (0..self.seeds.len()).filter(is_ready).collect();
         let Some(index) = ready.into_iter().choose(&mut self.rng) else { return };
         self.tally.marks.hit("revocations_requested");
         if self.plan.injected_bug == Some(InjectedBug::RevocationsIgnoreLeases) {
             return self.propose_revocation(index, revoked);
         }
-        let message = Message::Session(SessionMessage::Revoke(revoked));
-        let start = self.seeds[index].process.start;
-        if revoked.version() > Version::FIRST {
-            let message = Message::Versions(Build::own(Version::LATEST));
-            self.step_seed(index, start, Input::Session { session: OPERATOR, wire: Wire::Native, message });
-        }
-        self.step_seed(index, start, Input::Session { session: OPERATOR, wire: Wire::Native, message });
+        self.send_as_client(index, OPERATOR, SessionMessage::Revoke(revoked));
     }
 
     /// Has the leader propose a seed's revocation at once, even if that seed has granted the member a lease.

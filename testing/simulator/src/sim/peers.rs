@@ -45,14 +45,7 @@ impl Simulation {
             max_version: self.max_version(Host::Peer(index)),
             started: Timestamp::default().after(self.now.since(Instant::START)),
             hand_over_timeout: HAND_OVER_TIMEOUT,
-            pause_tolerance: self
-                .plan
-                .swarm
-                .pause_tolerances
-                .get(&index)
-                .copied()
-                .filter(|_| self.max_version(Host::Peer(index)) >= coterie_common::Version::SEVENTH)
-                .unwrap_or_default(),
+            pause_tolerance: self.plan.swarm.pause_tolerances.get(&index).copied().unwrap_or_default(),
             ..Config::default()
         };
         let rng_seed = self.entropy();
@@ -60,8 +53,7 @@ impl Simulation {
         let wrong_unit = self.plan.injected_bug == Some(InjectedBug::ClockTooFast) && index == 0;
         let drift = if wrong_unit { 999_000_000 } else { drift };
         let host = Host::Peer(index);
-        // An older program lacks parts of the catalog, and no release with such a version has a state directory.
-        if self.plan.swarm.saves_views && config.max_version.supports(coterie_common::Feature::ConsulFields) {
+        if self.plan.swarm.saves_views {
             self.view_savers.insert(index);
         }
         let mut core = Peer::new(host.address(), config, rng_seed);

@@ -413,6 +413,7 @@ impl Simulation {
         match &entry.body {
             Body::Deaths(records) if records.len() > 1 => self.tally.marks.hit("deaths_together"),
             Body::Join { replaces, .. } if replaces.0 > 0 => self.tally.marks.hit("replacements"),
+            Body::Upgrade(coterie_common::Version::OLDEST) => self.tally.marks.hit("outdated_logs_raised"),
             Body::Upgrade(_) => self.tally.marks.hit("upgrades_committed"),
             Body::Bootstrap { .. }
             | Body::Lapse { .. }

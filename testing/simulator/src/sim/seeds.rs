@@ -114,7 +114,7 @@ impl Simulation {
         let steps = self.tally.count_step();
         let applied = core.registry().applied();
         let version_before = core.registry().version();
-        let effects = core.step(local, input);
+        let mut effects = core.step(local, input);
         let version = core.registry().version();
         let deadline = core.next_deadline();
         let members = core.registry().members().len();
@@ -129,6 +129,7 @@ impl Simulation {
             self.checker.observe(self.now, &observed);
         }
         self.observe_version_proposals(index, &effects);
+        self.outdate_bootstrap(&mut effects);
         let work = work_of_seed(&effects, members);
         for effect in effects {
             self.perform_seed(index, effect);

@@ -1,7 +1,7 @@
 //! Passes the services of the applications to the peers.
 
 use coterie_common::history::Claims;
-use coterie_common::{Advertisement, ConsulFields, Service, ServiceInstance, Version};
+use coterie_common::{Advertisement, ConsulFields, Service, ServiceInstance};
 use coterie_peer::core::{Input, ServiceNotes};
 
 use super::Simulation;
@@ -21,18 +21,17 @@ impl Simulation {
             .map(|(name, port, place)| (name.to_owned(), Service { port, is_healthy: bit(place + 1) }));
         let advertisement = Advertisement { services: services.collect(), is_draining: bit(4) };
         self.observe(&Observed::Advertising { peer: host.address(), advertisement: &advertisement });
-        let is_sixth = self.max_version(host) >= Version::SIXTH;
-        let claims = |subject| if is_sixth { Claims::single(subject, "planned") } else { Claims::default() };
-        let failing = advertisement.services.iter().filter(|(_, service)| is_sixth && !service.is_healthy);
+        let claims = |subject| Claims::single(subject, "planned");
+        let failing = advertisement.services.iter().filter(|(_, service)| !service.is_healthy);
         let reasons = failing.map(|(name, _)| (name.clone(), "timed out".to_owned())).collect();
         let notes = ServiceNotes { reasons, claims: claims(Claims::MEMBER) };
         self.step_peer(index, self.peers[index].start, Input::SetServices(advertisement, notes));
-        if self.has_process(host) && self.max_version(host) >= Version::FIFTH {
+        if self.has_process(host) {
             let web = ServiceInstance::new("web", 82);
             let here = bit(5).then(|| web.clone().with_id("a").with_tag("canary").with_health(bit(6).into()));
             let elsewhere = bit(7).then(|| web.with_id("b").with_address("192.0.2.1").with_weight(5));
             let mut instances: Vec<ServiceInstance> = here.into_iter().chain(elsewhere).collect();
-            for instance in instances.iter_mut().filter(|it| is_sixth && it.id == "a") {
+            for instance in instances.iter_mut().filter(|it| it.id == "a") {
                 instance.reason = (!bit(6)).then(|| "status 503".to_owned());
                 let spelled = ConsulFields { spelling: Some("Web".to_owned()), ..ConsulFields::default() };
                 // The invariant's model of a quota needs instances of a constant size, and only a secure cluster has quotas.

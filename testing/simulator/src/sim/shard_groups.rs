@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::Version;
 use coterie_common::state::record::Topic;
 use coterie_peer::core::{CandidacyEvent, CandidacyId, CandidacyRequest, Input, LossReason};
 
@@ -33,11 +32,6 @@ fn group_name(group: usize) -> String {
 }
 
 impl Simulation {
-    /// Returns whether a peer runs a program with shard groups.
-    fn has_shard_groups(&self, index: usize) -> bool {
-        self.has_process(Host::Peer(index)) && self.max_version(Host::Peer(index)) >= Version::FIFTH
-    }
-
     fn request(&mut self, index: usize, id: CandidacyId, request: CandidacyRequest) {
         self.step_peer(index, self.peers[index].start, Input::Candidacy(id, request));
     }
@@ -63,7 +57,7 @@ impl Simulation {
 
     /// Makes the idle workers of a peer join their groups.
     pub(super) fn start_candidacies(&mut self, index: usize) {
-        if !self.has_shard_groups(index) {
+        if !self.has_process(Host::Peer(index)) {
             return;
         }
         for (id, Worker { group, shards, .. }) in self.workers.start_candidacies(index) {
@@ -267,7 +261,7 @@ impl Simulation {
     }
 
     fn send_watch(&mut self, index: usize, group: usize, is_watching: bool) {
-        if !self.has_shard_groups(index) {
+        if !self.has_process(Host::Peer(index)) {
             return;
         }
         let group = group_name(group);

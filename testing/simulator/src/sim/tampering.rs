@@ -10,8 +10,7 @@ use coterie_common::wire::message::{
     SessionMessage, Subject, SyncMessage, Vote,
 };
 use coterie_common::{
-    Address, Amounts, Build, Change, Event, Finding, MemberId, Message, RejectReason, Scope, Version,
-    VersionRange,
+    Address, Amounts, Change, Event, Finding, MemberId, Message, RejectReason, Scope, Version, VersionRange,
 };
 use coterie_peer::core::{CampaignState, Effect, Peer};
 use coterie_seed::core::entry::Body;
@@ -74,13 +73,6 @@ impl Simulation {
                 Some(Message::Versions(build))
             }
             other => Some(other),
-        }
-    }
-
-    /// Applies the injected bug to a session that `peer` has just opened. Only the first statement on it counts.
-    pub(super) fn tamper_with_new_session(&mut self, id: u64, peer: Host) {
-        if self.plan.injected_bug == Some(InjectedBug::SessionsAssumeLatestVersion) {
-            self.send_message(id, peer, Message::Versions(Build::own(Version::LATEST)));
         }
     }
 
@@ -348,9 +340,7 @@ impl Simulation {
         };
         let entries: Vec<Entry> =
             registry.leaders().elections.values().filter_map(|it| entry(it.member)).collect();
-        if registry.version() >= Version::FIFTH {
-            entries.into_iter().for_each(|entry| self.propose(leader, entry));
-        }
+        entries.into_iter().for_each(|entry| self.propose(leader, entry));
     }
 
     // ---- corruption ----

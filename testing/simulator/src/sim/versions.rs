@@ -6,7 +6,7 @@
 use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Build, Message, Version, VersionRange, Wire};
 use coterie_seed::core::entry::Body;
-use coterie_seed::core::{Effect, Input, SessionId, hello};
+use coterie_seed::core::{Effect, Entry, Input, SessionId, hello};
 use rand::RngExt;
 
 use super::Simulation;
@@ -53,16 +53,28 @@ impl Simulation {
 
     // ---- the operator ----
 
-    /// Requests an upgrade from the first seed, from index `first` on, that is ready and can decode the request.
+    /// Requests an upgrade from the first seed, from index `first` on, that is ready.
     pub(super) fn request_upgrade(&mut self, first: usize, target: Version) {
-        let request = Message::Session(SessionMessage::Upgrade(target));
-        let can_handle = |index: &usize| {
-            self.seeds[*index].is_ready() && self.versions_of_seed(*index).contains(request.version())
-        };
-        let Some(index) = (first..self.seeds.len()).chain(0..first).find(can_handle) else { return };
+        let is_ready = |index: &usize| self.seeds[*index].is_ready();
+        if let Some(index) = (first..self.seeds.len()).chain(0..first).find(is_ready) {
+            self.send_as_client(index, UPGRADER, SessionMessage::Upgrade(target));
+        }
+    }
+
+    /// Passes a seed this release's versions and `request`, on a session without a connection.
+    pub(super) fn send_as_client(&mut self, index: usize, session: SessionId, request: SessionMessage) {
         let start = self.seeds[index].process.start;
-        for message in [Message::Versions(Build::own(Version::LATEST)), request] {
-            self.step_seed(index, start, Input::Session { session: UPGRADER, wire: Wire::Native, message });
+        for message in [Message::Versions(Build::own(Version::LATEST)), Message::Session(request)] {
+            self.step_seed(index, start, Input::Session { session, wire: Wire::Native, message });
+        }
+    }
+
+    /// Lowers the version of a bootstrap among `effects`, if the plan's log begins outdated.
+    pub(super) fn outdate_bootstrap(&self, effects: &mut [Effect]) {
+        for effect in effects.iter_mut().filter(|_| self.plan.swarm.has_outdated_log) {
+            if let Effect::Propose(entry @ Entry { body: Body::Bootstrap { .. }, .. }) = effect {
+                entry.version = Version(Version::OLDEST.0 - 1);
+            }
         }
     }
 
@@ -163,9 +175,9 @@ impl Simulation {
 
     // ---- observation ----
 
-    /// Reports a frame to the invariants if it may concern versions. Most frames do not.
+    /// Reports a frame to the invariants if it is a close, whose reason may concern versions.
     pub(super) fn observe_frame(&mut self, id: u64, side: usize, message: &Message) {
-        if (message.version() > Version::FIRST || matches!(message, Message::Close(_)))
+        if matches!(message, Message::Close(_))
             && let Some(connection) = self.traffic.connections.get(id)
         {
             let by = connection.ends[side].host;

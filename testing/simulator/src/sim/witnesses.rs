@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use coterie_common::Message;
 use coterie_common::wire::message::{ExitMessage, ExitReport, ExitStatement, SessionMessage, Witness};
-use coterie_common::{Build, Feature, Message, Version, Wire};
 use coterie_peer::core::Input as PeerInput;
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Input as SeedInput, SessionId};
@@ -42,13 +42,9 @@ impl Statements {
 }
 
 impl Simulation {
-    fn supports_exits(&self, host: Host) -> bool {
-        self.max_version(host).supports(Feature::ProvedExits)
-    }
-
     /// Gives a peer's witness a new statement after each admission, and after a recovery has renamed the cluster.
     pub(super) fn update_statement(&mut self, index: usize) {
-        if !self.plan.swarm.witnesses.contains_key(&index) || !self.supports_exits(Host::Peer(index)) {
+        if !self.plan.swarm.witnesses.contains_key(&index) {
             return;
         }
         let Some(core) = &self.peers[index].core else { return };
@@ -118,7 +114,7 @@ impl Simulation {
                 return;
             }
         };
-        if self.has_process(Host::Peer(peer)) && self.supports_exits(Host::Peer(peer)) {
+        if self.has_process(Host::Peer(peer)) {
             let input = PeerInput::ExitProved(Box::new(ExitReport::new(statement, witness)));
             self.step_peer(peer, self.peers[peer].start, input);
         } else {
@@ -129,7 +125,7 @@ impl Simulation {
     /// Opens a session from `host` to a seed, sends `report` and closes the session.
     fn report_as_supervisor(&mut self, host: Host, index: usize, report: &ExitReport) {
         let seed = Host::Seed(index);
-        if !self.has_process(seed) || !self.supports_exits(seed) {
+        if !self.has_process(seed) {
             return;
         }
         if self.is_powered_off(host) || !self.traffic.network.connects(host.address(), seed.address()) {
@@ -137,13 +133,7 @@ impl Simulation {
         }
         let start = self.seeds[index].process.start;
         let report = SessionMessage::Exit(ExitMessage::Report(Box::new(report.clone())));
-        for message in [Message::Versions(Build::own(Version::LATEST)), Message::Session(report)] {
-            self.step_seed(
-                index,
-                start,
-                SeedInput::Session { session: SUPERVISOR, wire: Wire::Native, message },
-            );
-        }
+        self.send_as_client(index, SUPERVISOR, report);
         self.step_seed(index, start, SeedInput::SessionHungUp(SUPERVISOR));
     }
 
@@ -158,9 +148,7 @@ impl Simulation {
         let (ExitMessage::Report(report), Some(core)) = (message, &self.seeds[index].process.core) else {
             return;
         };
-        if !core.registry().version().supports(Feature::ProvedExits) {
-            self.tally.marks.hit("exit_reports_ignored_by_version");
-        } else if core.registry().member(report.statement.member).is_none() {
+        if core.registry().member(report.statement.member).is_none() {
             self.tally.marks.hit("exit_reports_ignored_as_late");
         }
     }

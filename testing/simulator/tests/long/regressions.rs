@@ -296,12 +296,6 @@ fn lossy_member_gets_a_longer_ballot() {
     run_pinned("lossy_member_gets_a_longer_ballot");
 }
 
-/// A peer whose program has no services restarts as one that has them. It must not inherit the first one's empty catalog.
-#[test]
-fn older_program_saves_no_view() {
-    run_pinned("older_program_saves_no_view");
-}
-
 /// Two workers start in the instant in which their peer's leave times out. The second must not count as waiting.
 #[test]
 fn peer_exits_between_two_candidacies() {

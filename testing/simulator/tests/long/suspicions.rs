@@ -155,14 +155,12 @@ fn mass_power_loss_removes_only_dead_peers() {
     assert_eq!(ran.marks.get("rejoins"), 0);
 }
 
-/// Returns the number of peers that were removed in `runs` runs with 40 peers of `version`. A quarter of the peers flood
+/// Returns the number of peers that were removed in `runs` runs with 40 peers. A quarter of the peers flood
 /// their neighbours with vote requests, faster than those can read.
-fn removed_under_flood(runs: u64, version: Version) -> u64 {
+fn removed_under_flood(runs: u64) -> u64 {
     let prices =
         CpuModel { step: Duration::from_micros(100), machines: 1, cores: 1, log_waits: false, outbox: 16 };
-    let peers = (0..40).map(|peer| (Host::Peer(peer), version));
-    let old_programs = peers.filter(|_| version < Version::LATEST).collect();
-    let swarm = Swarm { cpu_model: Some(prices), old_programs, ..swarm(40) };
+    let swarm = Swarm { cpu_model: Some(prices), ..swarm(40) };
     let faults = vec![(AT, Fault::Trigger(Trigger::VoteRequests((0..10).collect())))];
     let mut marks = Marks::default();
     for number in 0..runs {
@@ -172,18 +170,10 @@ fn removed_under_flood(runs: u64, version: Version) -> u64 {
     marks.get("rejoins")
 }
 
-/// In 30 runs, 6 of 1,200 peers were so starved that they were removed and rejoined.
+/// In these runs, 11 of 1,200 peers were so starved that they were removed and rejoined.
 #[test]
 fn slow_reader_is_disconnected_but_rarely_removed() {
-    let removed = removed_under_flood(30, Version::FIRST);
-    println!("{removed} of 1,200 were removed");
-    assert!(removed <= 10, "{removed} of 1,200 were removed");
-}
-
-/// Stating its versions costs a peer one more frame on each new link. In these runs, 11 of 1,200 peers were removed.
-#[test]
-fn slow_reader_that_states_versions_is_rarely_removed() {
-    let removed = removed_under_flood(30, Version::LATEST);
+    let removed = removed_under_flood(30);
     assert!(removed <= 18, "{removed} of 1,200 were removed");
 }
 

@@ -180,30 +180,3 @@ fn later_member_with_another_count_is_rejected() {
     assert!(*peer == 3 && detail.contains("has 12 shards, but this member expects 16"), "{detail}");
     assert_eq!((timeline.grants_since(AT).len(), timeline.counts(END)), (0, [4, 4, 4, 0]));
 }
-
-/// Either all seeds run the older program, or one seed keeps the cluster at its version.
-#[test]
-fn old_cluster_rejects_candidacies_until_the_upgrade() {
-    for old_seeds in [SEEDS, 1] {
-        let old = || (0..old_seeds).map(Host::Seed);
-        let restarts = old()
-            .flat_map(|seed| [(AT, Fault::Install(seed, Version::FIFTH)), (AT + 100, Fault::Start(seed))]);
-        let upgrade = [(AT + 4_000, Fault::Upgrade(0, Version::FIFTH)), (AT + 6_000, Fault::Heal)];
-        let mut plan = fenced(restarts.chain(upgrade));
-        plan.swarm.old_programs = old().map(|seed| (seed, Version::FOURTH)).collect();
-        let timeline = Timeline::of(&plan);
-        let rejections = &timeline.rejections;
-        assert!(
-            rejections.len() >= 3 && rejections.iter().all(|(_, it)| it.contains("run `coterie upgrade`"))
-        );
-        assert_eq!((timeline.counts(AT + 3_999), timeline.counts(END)), ([0, 0, 0], [4, 4, 4]));
-    }
-}
-
-#[test]
-fn old_member_stays_beside_a_group() {
-    let mut plan = exclusive([(AT, Fault::Leave(2))]);
-    plan.swarm.old_programs.insert(Host::Peer(3), Version::FIRST);
-    let timeline = Timeline::of(&plan);
-    assert_eq!((timeline.counts(END), timeline.marks.get("rejoins")), ([6, 6, 0, 0], 0));
-}
