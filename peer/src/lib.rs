@@ -5,7 +5,4 @@
 
 pub mod core;
 #[cfg(feature = "net")]
-#[deprecated = "use the `coterie` crate"]
-pub mod shell;
-#[cfg(feature = "net")]
 pub mod tokio_shell;

@@ -7,7 +7,4 @@ pub mod core;
 #[cfg(feature = "net")]
 pub mod raft;
 #[cfg(feature = "net")]
-#[deprecated = "use the `coterie` crate"]
-pub mod shell;
-#[cfg(feature = "net")]
 pub mod tokio_shell;

@@ -11,7 +11,6 @@ mod features;
 mod http;
 mod log;
 mod metrics;
-mod paths;
 mod problems;
 mod team;
 mod tools;

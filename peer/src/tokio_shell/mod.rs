@@ -47,7 +47,6 @@ pub use node::{
     Handle, Options, PeerEvent, PeerStatus, SeedContact, Services, ShardHandle, ShardState, TopicWatch,
     Topics, WATCHED_TOPICS_MAX, start, start_since,
 };
-pub(crate) use node::{SUBSCRIBER_LAG_MAX, StepObserver, start_observed};
 pub use witnessed::keep_witness;
 #[cfg(feature = "cli")]
 pub use {

@@ -134,7 +134,7 @@ fn pages_named_in_code_exist() {
 
 /// Returns the names of the workspace's packages.
 fn packages() -> BTreeSet<String> {
-    let manifests = CRATES.into_iter().chain(["testing/fuzz", "seed/base2histogram"]);
+    let manifests = CRATES.into_iter().chain(["testing/fuzz"]);
     let name = |part: &str| {
         let text = read(&root().join(part).join("Cargo.toml"));
         let line = text.lines().find_map(|line| line.strip_prefix("name = ").map(str::to_owned));

@@ -95,7 +95,7 @@ const GOSSIP_BATCH_BYTES: usize = INBOX_GOSSIP_BYTES_MAX as usize / 2;
 const GOSSIP_BATCH_TIME: Duration = Duration::from_millis(2);
 
 /// The number of events that a subscriber may lag behind before it misses some.
-pub(crate) const SUBSCRIBER_LAG_MAX: usize = 1_024;
+pub(super) const SUBSCRIBER_LAG_MAX: usize = 1_024;
 
 /// The options for starting a peer.
 #[derive(Clone, Debug)]
@@ -151,7 +151,7 @@ pub fn start(
     listener: Bound,
     options: Options,
 ) -> Result<(Handle, tokio::task::JoinHandle<Result<(), Failure>>), Failure> {
-    start_observed(listener, options, None)
+    start_since(Clock::start(), listener, options)
 }
 
 /// Starts a peer whose startup began at the origin of `clock`. Its join timeout counts from then.
@@ -161,20 +161,6 @@ pub fn start_since(
     options: Options,
 ) -> Result<(Handle, tokio::task::JoinHandle<Result<(), Failure>>), Failure> {
     let (node, handle) = Node::new(clock, listener, options)?;
-    Ok((handle, tokio::spawn(node.run())))
-}
-
-/// A function that the node's task calls after each step, with the step's effects and the resulting view.
-pub(crate) type StepObserver = Box<dyn FnMut(&[Effect], &View) + Send + Sync>;
-
-/// Starts a peer that reports each step to `observer`.
-pub(crate) fn start_observed(
-    listener: Bound,
-    options: Options,
-    observer: Option<StepObserver>,
-) -> Result<(Handle, tokio::task::JoinHandle<Result<(), Failure>>), Failure> {
-    let (mut node, handle) = Node::new(Clock::start(), listener, options)?;
-    node.observer = observer;
     Ok((handle, tokio::spawn(node.run())))
 }
 
@@ -265,7 +251,6 @@ struct Node {
     exit_result: Option<Result<(), String>>,
     /// The receiver of the view that the peer has when it stops.
     view_at_exit: Option<oneshot::Sender<Option<SavedView>>>,
-    observer: Option<StepObserver>,
 }
 
 impl Node {
@@ -346,7 +331,6 @@ impl Node {
             node_events,
             exit_result: None,
             view_at_exit: None,
-            observer: None,
             options,
         };
         Ok((node, handle))
@@ -533,9 +517,6 @@ impl Node {
         let is_complete = self.core.complete_catalog().is_some();
         if !std::mem::replace(&mut self.app.is_view_complete, is_complete) && is_complete {
             let _ = self.app.events.send(PeerEvent::Complete);
-        }
-        if let Some(observer) = &mut self.observer {
-            observer(&effects, self.core.view());
         }
         for effect in effects {
             self.perform(effect);
