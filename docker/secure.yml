@@ -4,7 +4,6 @@
 # seed only its own key. HTTP is not encrypted, so each seed serves it only on 127.0.0.1 inside its container.
 # A peer would need a token of its own for HTTP, so the peers serve none.
 # With keys, the COTERIE_INSECURE of docker-compose.yml has no effect.
-# closed.yml is a copy of secure.yml under its earlier name.
 
 x-seed: &seed
   depends_on:

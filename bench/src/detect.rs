@@ -50,7 +50,7 @@ pub(super) struct DetectArgs {
     #[command(flatten)]
     times: TimesArgs,
     /// Measure a secure cluster, with TLS and signed votes
-    #[arg(long = "secure", alias = "closed", help_heading = "Security")]
+    #[arg(long, help_heading = "Security")]
     secure: bool,
     /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Storage")]

@@ -9,7 +9,7 @@ use coterie_common::health::problems::{ElectionState, ProblemList, Workload};
 use coterie_common::net::Failure;
 use coterie_common::net::problems::request_problems;
 use coterie_common::wire::message::{Capacity, ClusterId, SeedStatus};
-use coterie_integrations::{BuildJson, NodeBuild, VersionSurvey, standard_metric_name};
+use coterie_integrations::{BuildJson, NodeBuild, VersionSurvey};
 use coterie_seed::core::Counter;
 use serde_json::{Value, json};
 
@@ -164,13 +164,31 @@ fn print_text(status: &SeedStatus) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns the name and the value of each counter in `status`.
+fn counters_of(status: &SeedStatus) -> impl Iterator<Item = (&str, u64)> {
+    status.metrics.counters.iter().map(|(name, count)| (counter_name(name), *count))
+}
+
+/// Returns the documented name of a counter. A seed of 0.5.0 sends six counters under other names.
+fn counter_name(sent: &str) -> &str {
+    match sent {
+        "admissions_held_again" => Counter::AdmissionsRetried.name(),
+        "ballots_held_again" => Counter::BallotsRetried.name(),
+        "ballots_lost" => Counter::BallotsRejected.name(),
+        "doubts_by_lease" => Counter::SuspicionsByLease.name(),
+        "errands_before_leading" => Counter::RequestsBeforeLeading.name(),
+        "votes_by_what_was_heard" => Counter::VotesAliveByRecentTraffic.name(),
+        _ => sent,
+    }
+}
+
 /// If `explains` is set, prints a description below each counter.
 fn print_counters(status: &SeedStatus, explains: bool) -> Result<(), Failure> {
     if !status.metrics.counters.is_empty() {
         print(if explains { "counters:" } else { "counters (--explain describes them):" })?;
     }
-    for (name, count) in &status.metrics.counters {
-        print(&format!("{} {count}", standard_metric_name(name)))?;
+    for (name, count) in counters_of(status) {
+        print(&format!("{name} {count}"))?;
         if let Some(text) = Counter::from_name(name).filter(|_| explains).map(Counter::description) {
             print(&format!("  {text}"))?;
         }
@@ -238,9 +256,7 @@ fn to_json(status: &SeedStatus, survey: &VersionSurvey) -> Value {
         .iter()
         .map(|(what, duration)| json!({ "what": what, "seconds": duration.as_secs_f64() }));
     let zeros = Counter::ALL.iter().map(|counter| (counter.name(), 0));
-    let counted = status.metrics.counters.iter().map(|(name, count)| (name.as_str(), *count));
-    let mut counters = BTreeMap::new();
-    counters.extend(zeros.chain(counted).map(|(name, count)| (standard_metric_name(name), count)));
+    let counters: BTreeMap<&str, u64> = zeros.chain(counters_of(status)).collect();
     json!({
         "seed": status.seed,
         "leader": status.leader,

@@ -28,16 +28,6 @@ pub mod wire;
 #[cfg(test)]
 use coterie_test_support as _;
 
-/// The earlier name of [`detection::timeouts`].
-#[deprecated = "use `detection::timeouts`"]
-pub mod patience {
-    pub use crate::detection::timeouts::{DEFAULT, RANGE, Timeouts as Patience};
-}
-
-/// The earlier name of [`Timeouts`].
-#[deprecated = "use `Timeouts`"]
-pub type Patience = Timeouts;
-
 pub use access::scope::{Amounts, Pattern, Quota, Scope};
 pub use access::token::{
     OperatorRights, Restriction, Rights, Token, TokenId, TokenRecord, TokenRenewals, TokenSummary,
@@ -61,8 +51,6 @@ pub use detection::timeouts::{ProbeConditions, Timeouts};
 pub use health::warnings::Warnings;
 pub use identity::key::{PublicKey, SecretKey, Signature};
 pub use identity::key_change::{KeyChange, SeedKey};
-/// The earlier name of [`RunId`]. It is deprecated, but a re-export cannot be marked so.
-pub use identity::member::RunId as Life;
 pub use identity::member::{Epoch, Incarnation, Member, MemberId, RunId, Tags, Wire, format_tags, tag_bytes};
 pub use identity::proof::Proof;
 pub use state::election::{Campaign, CampaignUpdate, KnownLeaders, Leaders};
@@ -77,29 +65,3 @@ pub use state::service::{
 pub use state::view::{Change, Ended, Ending, Event, Past, Tally, View};
 pub use wire::message::Message;
 pub use wire::message::history;
-
-// The paths of 0.4.0 and earlier, for programs that were written against them. This workspace does not use them.
-#[doc(hidden)]
-pub use access::{denials, scope, token};
-#[doc(hidden)]
-pub use base::{
-    address, backoff, clock, extensions, histogram, knob, limits, log_event, majority, rng, short_line,
-    version,
-};
-#[doc(hidden)]
-pub use detection::{
-    budget, confirmed, finding, local_health, presets as network, probe, probe_table, round_trip, timeouts,
-};
-#[cfg(feature = "net")]
-#[doc(hidden)]
-pub use health::metric;
-#[doc(hidden)]
-pub use health::{problems, warnings, wording};
-#[doc(hidden)]
-pub use identity::{key, key_change, member, proof, seed_list};
-#[doc(hidden)]
-pub use state::{
-    election, record, rejection, rejoin, rendezvous as shards, rollback, service, shard_group, view,
-};
-#[doc(hidden)]
-pub use wire::{codec, compression, fragment, frame, json, message, transfer};

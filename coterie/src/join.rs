@@ -189,12 +189,6 @@ impl Join {
         self
     }
 
-    /// Sets the failure timeout. This is the former name of [`failure_timeout`](Self::failure_timeout).
-    #[deprecated(note = "renamed to `failure_timeout`")]
-    pub fn patience(self, patience: Duration) -> Self {
-        self.failure_timeout(patience)
-    }
-
     /// Selects the preset of timeouts and ping intervals for the cluster's network.
     ///
     /// Use the same preset on all nodes. This method overwrites an earlier [`failure_timeout`](Self::failure_timeout).

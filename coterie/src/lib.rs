@@ -30,8 +30,6 @@ pub mod testing;
 mod thread;
 
 pub use changes::{Changes, ViewChange, ViewEvent};
-/// The earlier name of [`RunId`]. It is deprecated, but a re-export cannot be marked so.
-pub use coterie_common::RunId as Life;
 pub use coterie_common::detection::presets::NetworkKind;
 pub use coterie_common::health::metric::{Metrics, Sample};
 pub use coterie_common::state::rendezvous::{Assignment, InvalidShardCount, Shards};

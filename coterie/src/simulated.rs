@@ -196,12 +196,6 @@ impl SimulatedCluster {
         self.update_held_links();
     }
 
-    /// Removes the partition between two hosts. This is the former name of [`heal`](Self::heal).
-    #[deprecated(note = "renamed to `heal`")]
-    pub fn mend(&mut self, one: &str, other: &str) {
-        self.heal(one, other);
-    }
-
     /// Pauses a host: its program is no longer polled, and all its traffic is held back.
     ///
     /// Tasks that the program has spawned keep running.

@@ -42,9 +42,6 @@ prepare_demo() {
     fail "the network \"coterie\" exists, so a demo may be running. Stop it with \`docker compose down\`."
   fi
 
-  # A checkout on Windows may lack symbolic links, so this file is a copy.
-  cmp docker/secure.yml docker/closed.yml
-
   directory=$(mktemp -d)
   trap clean_up EXIT
   mkdir "$directory/logs"

@@ -46,7 +46,7 @@ use coterie_test_support as _;
 pub use candidates::{CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Holding, StoppedWork};
 pub use confirmed::query_confirmation_times;
 pub use consul::open_services_directory;
-pub use coterie_common::health::metric::{Metric, MetricDescription, standard_metric_name};
+pub use coterie_common::health::metric::{Metric, MetricDescription};
 pub use follow::follow_seed;
 pub use history::{HistoryJson, history_unsupported, parse_time};
 pub use hooks::command::RunningHooks;

@@ -132,7 +132,7 @@ fn stale_deaths_are_each_retried_once() {
         seed.step(at(ms), Input::Mesh { from: SeedId(1), message: MeshMessage::Vote(reply) });
     }
     let counted =
-        |seed: &Seed| ["ballots_held_again", "ballots_lost"].map(|name| seed.counters().get(name).copied());
+        |seed: &Seed| ["ballots_retried", "ballots_rejected"].map(|name| seed.counters().get(name).copied());
     assert_eq!(counted(&seed), [None, None], "an immediate retry would pass with the same findings");
     seed.step(at(2_400), Input::Wake);
     for number in [1, 2] {

@@ -64,11 +64,8 @@ pub(super) fn parse(line: &str) -> Vec<Action> {
         "restart" | "r" => return for_each_node(Action::Restart),
         "leave" | "l" => return for_each_node(Action::Leave),
         "why" | "w" => Action::Why((!rest.is_empty()).then_some(rest)),
-        // `say` is the released name of `send`.
-        "send" | "say" if rest.is_empty() => {
-            Action::Invalid("send needs a message, such as: send hello".to_owned())
-        }
-        "send" | "say" => Action::Send(rest),
+        "send" if rest.is_empty() => Action::Invalid("send needs a message, such as: send hello".to_owned()),
+        "send" => Action::Send(rest),
         "help" | "?" | "h" => Action::Help,
         "quit" | "q" | "exit" => Action::Quit,
         _ => Action::Invalid(format!("unknown command {word:?}; type help for the list")),
@@ -84,7 +81,7 @@ mod tests {
     fn parser_accepts_commands_and_explains_errors() {
         let [p1, p4] = ["p1", "p4"].map(|name| Action::Kill(name.to_owned()));
         assert_eq!(parse("KILL p1  p4"), [p1, p4]);
-        for line in [" send  hello there ", " say  hello there "] {
+        for line in [" send  hello there ", "send hello there"] {
             assert_eq!(parse(line), [Action::Send("hello there".to_owned())]);
         }
         assert_eq!(parse("why"), [Action::Why(None)]);

@@ -54,7 +54,7 @@ pub struct UpArgs {
     ///
     /// The keys and tokens are written to --dir. This option has no effect on a resumed cluster; add --fresh to
     /// replace an insecure one.
-    #[arg(long = "secure", alias = "closed", help_heading = "Security")]
+    #[arg(long, help_heading = "Security")]
     pub(super) secure: bool,
     /// Delete the cluster in --dir, including its logs and data, and create a new one
     #[arg(long, help_heading = "Storage")]
@@ -119,20 +119,5 @@ impl UpArgs {
         let group = self.shard_group.iter().flat_map(|group| ["--shard-group".to_owned(), group.to_string()]);
         let demo = DEMO_OPTIONS.map(str::to_owned);
         self.times.for_peers().into_iter().chain(demo).chain(campaign).chain(group).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use crate::command::{Cli, Command};
-
-    #[test]
-    fn closed_is_an_alias_of_secure() {
-        for flag in ["--secure", "--closed"] {
-            let cli = Cli::try_parse_from(["coterie", "up", flag]).unwrap();
-            assert!(matches!(cli.command, Command::Up(args) if args.secure), "{flag}");
-        }
     }
 }

@@ -218,7 +218,7 @@ fn secure_peer_shows_demo_behaviour_only_on_request() {
     host.wait_for("demo", "private notice");
     wait_until("the plain peer to receive the notice", || {
         plain_peer.write_line("/counters").unwrap();
-        host.read("plain").lines().any(|line| line.starts_with("gossip_heard ") && !line.ends_with(" 0"))
+        host.read("plain").lines().any(|line| line.starts_with("gossip_received ") && !line.ends_with(" 0"))
     });
     plain_peer.terminate();
     assert_eq!(plain_peer.wait_or_kill(DEADLINE), Some(0));

@@ -48,16 +48,10 @@ fn usage_errors_exit_with_2() {
 }
 
 #[test]
-fn failure_timeout_flag_overrides_new_then_old_variable() {
+fn failure_timeout_flag_overrides_its_variable() {
     // Each value is out of range, so the error shows which one was read.
-    let old = ("COTERIE_PATIENCE", "1ms");
-    let new = ("COTERIE_FAILURE_TIMEOUT", "2ms");
-    for (variables, args, expected) in [
-        (&[old][..], &["peer"][..], "'1ms'"),
-        (&[old, new], &["peer"], "'2ms'"),
-        (&[old, new], &["peer", "--failure-timeout", "3ms"], "'3ms'"),
-    ] {
-        let output = command().envs(variables.iter().copied()).args(args).output().unwrap();
+    for (args, expected) in [(&["peer"][..], "'2ms'"), (&["peer", "--failure-timeout", "3ms"], "'3ms'")] {
+        let output = command().env("COTERIE_FAILURE_TIMEOUT", "2ms").args(args).output().unwrap();
         assert!(stderr(&output).contains(expected), "{}", stderr(&output));
     }
 }

@@ -66,7 +66,8 @@ fn options_conflicting_with_seed_list_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("config.csv"), "127.0.0.1,5011\n127.0.0.1,5012\n127.0.0.1,5013\n")
         .unwrap();
-    let without = ["seed", "5011", "--form-without", "127.0.0.1:5012,127.0.0.1:5013", "--directories", "1"];
+    let without =
+        ["seed", "5011", "--bootstrap-without", "127.0.0.1:5012,127.0.0.1:5013", "--directories", "1"];
     for (args, expected) in [
         (
             &["peer", "5011"][..],

@@ -22,7 +22,7 @@ fn blank_variables_are_unset() {
     let empty_directory = tempfile::tempdir().unwrap();
     let mut names = variables_of(&Cli::command());
     assert!(names.contains("COTERIE_HTTP"), "{names:?}");
-    names.extend(["COTERIE_PATIENCE", "COTERIE_FORM_WITHOUT", "RUST_LOG"].map(str::to_owned));
+    names.insert("RUST_LOG".to_owned());
     for blank in ["", " \r"] {
         for args in [
             &["seed", "5011"][..],
@@ -40,13 +40,6 @@ fn blank_variables_are_unset() {
             assert!(printed.contains(": no seed list: "), "{args:?} with {blank:?}: {printed}");
         }
     }
-}
-
-#[test]
-fn empty_variable_does_not_hide_its_earlier_name() {
-    let variables = [("COTERIE_FAILURE_TIMEOUT", ""), ("COTERIE_PATIENCE", "1ms")];
-    let printed = stderr(&command().arg("peer").envs(variables).output().unwrap());
-    assert!(printed.contains("invalid value '1ms'"), "{printed}");
 }
 
 /// For a service named `coterie-seeds`, Kubernetes sets `COTERIE_SEEDS_PORT=tcp://...` and others in every pod.

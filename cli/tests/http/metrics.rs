@@ -78,17 +78,6 @@ fn exported_metrics_are_in_the_reference() {
     }
 }
 
-#[test]
-fn renamed_metric_is_exported_under_both_names() {
-    let cluster = cluster(1, 1);
-    let node = http_address(&cluster, 1);
-    wait_until("the member", || member_count(node) == 1);
-    let text = get(node, "/metrics").2;
-    let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).map(str::to_owned);
-    assert!(value("coterie_health_score ").is_some(), "{text}");
-    assert_eq!(value("coterie_health_score "), value("coterie_unwell "));
-}
-
 #[cfg(all(feature = "dns", feature = "consul"))]
 #[test]
 fn only_peers_that_pass_services_on_are_readers() {

@@ -43,52 +43,6 @@ fn ready_seed_serves_its_view_after_a_restart() {
 }
 
 #[test]
-fn standard_keys_equal_their_released_aliases() {
-    let mut cluster = cluster(3, 1);
-    let at = http_address(&cluster, 0);
-    wait_until("the member", || member_count(at) == 1);
-    let assert_alias = |object: &serde_json::Value, standard: &str, released: &str| {
-        assert!(!object[standard].is_null(), "no {standard} in {object}");
-        assert_eq!(object[standard], object[released], "{object}");
-    };
-    assert_alias(&json(at, "/v1/agreement"), "degraded", "unwell");
-
-    cluster.kill(cluster.peers()[0]);
-    wait_until("the death", || member_count(at) == 0);
-    let evidence = json(at, &format!("/v1/deaths/{}", json(at, "/v1/deaths")[0]["incarnation"]));
-    assert_alias(&evidence["stages"], "passed", "carried");
-
-    // Quorum loss raises a health warning, so the two lists are not empty.
-    cluster.kill(1);
-    cluster.kill(2);
-    let status = || {
-        let seeds = json(at, "/v1/seeds");
-        assert_alias(&seeds, "suspected", "doubted");
-        let mut statuses = seeds["seeds"].as_array().unwrap().iter().map(|seed| seed["status"].clone());
-        statuses.find(|status| !status.is_null()).unwrap()
-    };
-    wait_until("a health warning", || status()["health_warnings"].get(0).is_some());
-    assert_alias(&status(), "health_score", "unwell");
-    assert_alias(&status(), "health_warnings", "troubles");
-
-    let document = json(at, "/openapi.json");
-    for (schema, standard, released) in [
-        ("AgreementJson", "degraded", "unwell"),
-        ("SeedsJson", "suspected", "doubted"),
-        ("SeedStatusJson", "health_score", "unwell"),
-        ("SeedStatusJson", "health_warnings", "troubles"),
-        ("StagesJson", "passed", "carried"),
-    ] {
-        let fields = &document["components"]["schemas"][schema]["properties"];
-        assert_eq!(fields[released]["deprecated"], true, "{schema}: {fields}");
-        assert!(
-            fields[standard].is_object() && fields[standard]["deprecated"].is_null(),
-            "{schema}: {fields}"
-        );
-    }
-}
-
-#[test]
 fn ready_route_reports_quorum_loss() {
     let mut cluster = cluster(3, 1);
     let nodes = [0, cluster.peers()[0]].map(|node| http_address(&cluster, node));

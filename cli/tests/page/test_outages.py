@@ -20,7 +20,7 @@ class Node:
     def __init__(self, programs, role, port, *options):
         self.programs, self.address, self.http = programs, f"{HOST}:{port}", programs.port()
         # A long timeout keeps a loaded machine from declaring members dead.
-        self.arguments = (role, port, "--http", self.http, "--log-file", "none", "--patience", "3s", *options)
+        self.arguments = (role, port, "--http", self.http, "--log-file", "none", "--failure-timeout", "3s", *options)
 
     def start(self):
         self.process = self.programs.start_node(self.address, *self.arguments)

@@ -131,7 +131,7 @@ fn released_routes_and_keys_are_served() {
     // Some keys have a value only while seeds are down.
     cluster.kill(1);
     cluster.kill(2);
-    let has_warning = |seed: &Value| seed["status"]["troubles"].get(0).is_some();
+    let has_warning = |seed: &Value| seed["status"]["health_warnings"].get(0).is_some();
     for (node, observed) in &mut nodes {
         let node = *node;
         wait_until("a warning", || {

@@ -63,7 +63,7 @@ fn released_counter_names_are_in_the_code() {
     for (role, catalog) in [("seed", seed), ("peer", peer)] {
         let common = coterie_integrations::common_metric_catalog();
         let described = catalog.iter().chain(&common).map(coterie_integrations::Metric::describe);
-        let names: Vec<String> = described.flat_map(|it| it.alias.into_iter().chain([it.name])).collect();
+        let names: Vec<String> = described.map(|it| it.name).collect();
         for entry in manifest::entries("counters.txt", role) {
             let name = format!("coterie_{}_total", entry.split(' ').nth(1).unwrap());
             assert!(names.contains(&name), "the {role} no longer has the counter {name}");

@@ -13,7 +13,7 @@ use crate::common::{wait_for_success, wait_until};
 #[test]
 fn released_command_output_is_produced() {
     let directory = tempfile::tempdir().unwrap();
-    let (up, mut lines) = spawn(directory.path(), &["--seeds", "1", "--peers", "4", "--closed"]);
+    let (up, mut lines) = spawn(directory.path(), &["--seeds", "1", "--peers", "4", "--secure"]);
     assert!(lines.any(|line| line.starts_with("formed in ")));
     let list = directory.path().join("config.csv").display().to_string();
     let output = |args: &[&str]| wait_for_success(&[args, &["--config", &list]].concat()).stdout;

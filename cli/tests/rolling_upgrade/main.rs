@@ -45,7 +45,7 @@ use crate::raft::{old_and_new_programs, snapshots_installed};
 const ENTRIES_FOR_SNAPSHOT: u64 = 6_500;
 
 /// Long timeouts for loaded, unoptimized nodes, by the name of the option that all releases accept.
-const TIMEOUTS: [&str; 2] = ["--patience", "4s"];
+const TIMEOUTS: [&str; 2] = ["--failure-timeout", "4s"];
 
 /// The token of the nodes' HTTP ports, and the option that names its file.
 const HTTP_TOKEN: &str = "the-secret-of-the-nodes";

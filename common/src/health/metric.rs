@@ -32,26 +32,6 @@ const HISTOGRAMS: [(&str, &str); 7] = [
     ("death_commit", "Time from proposing a death to Raft until it was committed; recorded by the leader"),
 ];
 
-/// Released names and the standard names that replace them. A node exports such a metric under both.
-const STANDARD_NAMES: [(&str, &str); 11] = [
-    ("admissions_held_again", "admissions_retried"),
-    ("ballots_held_again", "ballots_retried"),
-    ("ballots_lost", "ballots_rejected"),
-    ("dials_met_another_life", "dials_met_other_run_id"),
-    ("doubts_by_lease", "suspicions_by_lease"),
-    ("doubts_probes", "suspicion_probes"),
-    ("errands_before_leading", "requests_before_leading"),
-    ("gossip_heard", "gossip_received"),
-    ("troubles", "health_warnings"),
-    ("unwell", "health_score"),
-    ("votes_by_what_was_heard", "votes_alive_by_recent_traffic"),
-];
-
-/// Returns the documented name of the metric that a node reports as `name`.
-pub fn standard_metric_name(name: &str) -> &str {
-    STANDARD_NAMES.iter().find(|(released, _)| *released == name).map_or(name, |(_, standard)| standard)
-}
-
 /// The current value of one metric.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Metric {
@@ -79,8 +59,6 @@ enum MetricValue {
 pub struct MetricDescription {
     /// The exported name, with its prefix and suffix.
     pub name: String,
-    /// The deprecated name under which the metric is also exported.
-    pub alias: Option<String>,
     /// `counter`, `gauge` or `histogram`.
     pub kind: &'static str,
     /// The help text.
@@ -131,17 +109,14 @@ impl Metric {
         Metric { name: name.to_owned(), help: help.to_owned(), value: MetricValue::Histogram(times) }
     }
 
-    /// Returns the metric's exported names, type and help text.
+    /// Returns the metric's exported name, type and help text.
     pub fn describe(&self) -> MetricDescription {
         let (kind, suffix) = match self.value {
             MetricValue::Counter(_) => ("counter", "_total"),
             MetricValue::Gauge(_) | MetricValue::Info(_) | MetricValue::Family(_) => ("gauge", ""),
             MetricValue::Histogram(_) => ("histogram", "_seconds"),
         };
-        let exported = |name: &str| format!("{PREFIX}_{name}{suffix}");
-        let standard = standard_metric_name(&self.name);
-        let alias = (standard != self.name).then(|| exported(&self.name));
-        MetricDescription { name: exported(standard), alias, kind, help: self.help.clone() }
+        MetricDescription { name: format!("{PREFIX}_{}{suffix}", self.name), kind, help: self.help.clone() }
     }
 
     /// Removes the label `address`, for a client that may not see the members.
@@ -151,7 +126,7 @@ impl Metric {
         }
     }
 
-    /// Returns the metric's series under its standard name, as the text formats have them.
+    /// Returns the metric's series, as the text formats have them.
     fn samples(&self) -> Vec<Sample> {
         let name = self.describe().name;
         let sample = |suffix: &str, labels: Labels, value: f64| Sample {
@@ -184,16 +159,7 @@ impl Metric {
     }
 
     fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let standard = standard_metric_name(&self.name);
-        self.encode_as(standard, &self.help, encoder)?;
-        if standard != self.name {
-            let help = format!("Deprecated name of {}", self.describe().name);
-            self.encode_as(&self.name, &help, encoder)?;
-        }
-        Ok(())
-    }
-
-    fn encode_as(&self, name: &str, help: &str, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let Metric { name, help, .. } = self;
         match &self.value {
             MetricValue::Counter(value) => {
                 let counter = ConstCounter::new(*value);
@@ -263,7 +229,7 @@ impl Metrics {
             .map(|sample| sample.value)
     }
 
-    /// Returns every series, for another metrics library. It omits the deprecated names, which the text formats have.
+    /// Returns every series, for another metrics library.
     ///
     /// The name of a counter ends with `_total`. A histogram has `_bucket`, `_sum` and `_count` series.
     pub fn samples(&self) -> impl Iterator<Item = Sample> + '_ {

@@ -12,8 +12,6 @@ use crate::base::log_event::{Value, quoted};
 ///
 /// A peer generates a new run ID at every start and every rejoin, by hashing a new key and its address. Probes use it
 /// to distinguish successive processes at one address. A JSON client that sends no run ID has [`NONE`](Self::NONE).
-///
-/// The `coterie` crate also exports this type under its original name, `Life`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RunId(pub u64);
 

@@ -39,22 +39,6 @@ pub use stream::Stream;
 pub use timer::Timer;
 pub use transport::outbox::{ConnectionEvent, Outbox, Overflow};
 
-/// The earlier name of [`event_log`].
-#[deprecated = "use `event_log`"]
-pub mod journal {
-    pub use super::event_log::{EventLogOptions as JournalOptions, Events, Format};
-}
-
-/// The earlier path of [`Failure`]. The rest of this module needs the feature `cli`.
-#[cfg(not(feature = "cli"))]
-pub mod process {
-    pub use super::Failure;
-}
-
-/// The earlier name of [`EventLogOptions`].
-#[deprecated = "use `EventLogOptions`"]
-pub type JournalOptions = EventLogOptions;
-
 /// Locks `mutex`, even if a thread panicked while it held the lock.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -34,9 +34,6 @@ pub(crate) struct AgreementJson {
     unverified: Vec<String>,
     /// The health score of each degraded member, by address. 1 is healthy and is not listed; 8 is the worst.
     degraded: BTreeMap<String, u32>,
-    /// Deprecated alias of `degraded`.
-    #[schema(deprecated)]
-    unwell: BTreeMap<String, u32>,
 }
 
 /// A node whose view is out of date or unknown.
@@ -142,7 +139,6 @@ pub(crate) async fn agreement(State(shared): State<HttpState>) -> Result<Json<Ag
         digest: view.digest(),
         diverged,
         unverified,
-        degraded: degraded.clone(),
-        unwell: degraded,
+        degraded,
     }))
 }

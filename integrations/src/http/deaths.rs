@@ -94,9 +94,6 @@ struct StagesJson {
     opened: String,
     /// When the ballot had enough votes to pass, by the leader's clock.
     passed: String,
-    /// Deprecated alias of `passed`.
-    #[schema(deprecated)]
-    carried: String,
     /// When the leader proposed the removal to the Raft log, by the leader's clock.
     proposed: String,
 }
@@ -165,7 +162,6 @@ impl EvidenceJson {
                 reported: reported.as_ref().map(Timestamp::to_string),
                 opened: opened.to_string(),
                 passed: passed.to_string(),
-                carried: passed.to_string(),
                 proposed: proposed.to_string(),
             },
             confirmed: confirmed

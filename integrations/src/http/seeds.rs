@@ -27,9 +27,6 @@ pub(crate) struct SeedsJson {
     leader: Option<String>,
     /// The addresses of the suspected members that the seeds are probing or voting on.
     suspected: BTreeSet<String>,
-    /// Deprecated alias of `suspected`.
-    #[schema(deprecated)]
-    doubted: BTreeSet<String>,
     /// The addresses of the members that a majority of the seeds has failed to reach, and whose removal waits for a
     /// lease or pause tolerance.
     unreachable: Vec<String>,
@@ -108,16 +105,10 @@ struct SeedStatusJson {
     sessions: u64,
     /// The health score: 1 is healthy, 8 is the worst.
     health_score: u32,
-    /// Deprecated alias of `health_score`.
-    #[schema(deprecated)]
-    unwell: u32,
     /// Seconds since the seed was last ready, or since it started if it never was. 0 while it is ready.
     behind_seconds: f64,
     /// The active health warnings.
     health_warnings: Vec<HealthWarningJson>,
-    /// Deprecated alias of `health_warnings`.
-    #[schema(deprecated)]
-    troubles: Vec<HealthWarningJson>,
     /// The elections whose leader needs a lease and holds no grant from this seed. A leader acts only with the grants of
     /// a majority.
     leaders_without_grant: Vec<String>,
@@ -130,7 +121,7 @@ struct SeedStatusJson {
 }
 
 /// A health warning of a seed.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, ToSchema)]
 #[schema(as = TroubleJson)]
 struct HealthWarningJson {
     /// The problem and its cause.
@@ -146,7 +137,6 @@ impl SeedStatusJson {
             what,
             seconds: duration.as_secs_f64(),
         };
-        let warnings: Vec<HealthWarningJson> = status.warnings.into_iter().map(warning).collect();
         SeedStatusJson {
             leader: status.leader,
             term: status.term,
@@ -156,10 +146,8 @@ impl SeedStatusJson {
             members: status.members,
             sessions: status.sessions,
             health_score: status.metrics.health_score,
-            unwell: status.metrics.health_score,
             behind_seconds: status.stale_for.unwrap_or_default().as_secs_f64(),
-            health_warnings: warnings.clone(),
-            troubles: warnings,
+            health_warnings: status.warnings.into_iter().map(warning).collect(),
             leaders_without_grant: session.outages().leaders_without_grant.clone(),
             lost_services: session.outages().lost_services.clone(),
             cluster_version: status.cluster.map(|_| session.cluster_version().0),
@@ -218,8 +206,7 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
         cluster: cluster.map(|cluster| cluster.to_string()),
         cluster_id: cluster.map(coterie_common::wire::message::ClusterId::to_hex),
         leader,
-        suspected: suspected.clone(),
-        doubted: suspected,
+        suspected,
         unreachable: failures.unreachable.iter().map(|member| member.address.to_string()).collect(),
         stopped_elections: failures.stopped_elections,
         candidates: candidates.collect(),

@@ -6,7 +6,7 @@ coterie_common::counters! {
     ConnectionsOverLimit "connections_over_limit" "Connections that arrived at the peer's connection limit";
     ConnectionsWithAHostOverLimit "connections_with_a_host_over_limit"
         "Connections from a host that already held half of the connection limit";
-    DialsMetOtherRunId "dials_met_another_life"
+    DialsMetOtherRunId "dials_met_other_run_id"
         "Dials that reached a different incarnation than the one in this peer's view";
     DialsSuperfluous "dials_superfluous"
         "Dials that were closed after the handshake because the peer already had enough links";
@@ -16,7 +16,7 @@ coterie_common::counters! {
     GossipEarlyOverLimit "gossip_early_over_limit"
         "Broadcasts from a member not yet in the view that were dropped: unsigned, or too many were held";
     GossipForged "gossip_forged" "Broadcasts that were dropped because their signature did not match a known member";
-    GossipReceived "gossip_heard" "New broadcasts that this peer received";
+    GossipReceived "gossip_received" "New broadcasts that this peer received";
     GossipHeldOverLimit "gossip_held_over_limit"
         "Broadcasts that were dropped because too many arrived before the link's handshake was complete";
     GossipLeftOut "gossip_left_out" "Broadcasts that were not sent to a neighbour because its send queue was full";

@@ -18,10 +18,12 @@ const GAUGES: [Gauge; 5] = [
     }),
     ("links", "Number of neighbours that this peer is linked to", |status| status.neighbours.len()),
     ("suspicions", "Number of members that this peer suspects", |status| status.suspicions),
-    ("unwell", "Local health score, from 1 (healthy) to 8; a higher score lengthens timeouts", |status| {
-        status.health_score as usize
-    }),
-    ("doubts_probes", "Number of running probes of suspected members", |status| status.full_probes),
+    (
+        "health_score",
+        "Local health score, from 1 (healthy) to 8; a higher score lengthens timeouts",
+        |status| status.health_score as usize,
+    ),
+    ("suspicion_probes", "Number of running probes of suspected members", |status| status.full_probes),
 ];
 
 const HISTOGRAMS: [&str; 2] = ["wake_delay", "link_round_trip"];

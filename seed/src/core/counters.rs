@@ -2,14 +2,14 @@
 
 coterie_common::counters! {
     AccessDenied "access_denied" "Requests that were refused because of their credential or their source";
-    AdmissionsRetried "admissions_held_again"
+    AdmissionsRetried "admissions_retried"
         "Join ballots that were retried because the member that the joiner replaces changed";
     AnswersUnknownHere "answers_unknown_here"
         "Requests whose committed entry did not reach this seed in time, because it lags or its disk hangs";
-    BallotsRetried "ballots_held_again"
+    BallotsRetried "ballots_retried"
         "Death ballots that were retried because they were undecided or their evidence was too old";
     BallotsJoined "ballots_joined" "Death reports that were added to a ballot that was already open";
-    BallotsRejected "ballots_lost" "Death ballots that were rejected, usually because the member is alive";
+    BallotsRejected "ballots_rejected" "Death ballots that were rejected, usually because the member is alive";
     BallotsOfAbsence "ballots_of_absence" "Death ballots that the leader opened without a report from a peer";
     BallotsUndecided "ballots_undecided" "Death ballots in which too few seeds could judge; the leader retries them";
     BallotsWaited "ballots_waited" "Death ballots that were queued because too many were open";
@@ -24,11 +24,11 @@ coterie_common::counters! {
         "Connections that arrived at the seed's connection limit; each one evicts another or is closed soon";
     ConnectionsWithAHostOverLimit "connections_with_a_host_over_limit"
         "Connections from a host that already held half of the connection limit";
-    SuspicionsByLease "doubts_by_lease"
+    SuspicionsByLease "suspicions_by_lease"
         "Death ballots that were opened because a member sent no ping for most of its lease";
     ElectionsByProof "elections_by_proof"
         "Elections that this seed started at once because a majority found the leader's process gone";
-    RequestsBeforeLeading "errands_before_leading"
+    RequestsBeforeLeading "requests_before_leading"
         "Forwarded requests that arrived before this seed knew that it was the leader";
     ExitsProved "exits_proved" "Members whose exit a witness has proved, so that this seed did not wait for their lease";
     ExitsRejected "exits_rejected"
@@ -77,7 +77,7 @@ coterie_common::counters! {
         "Times that most members went silent at once, so that this seed raised its own health score";
     VoterChanges "voter_changes" "Changes of the Raft voter set that this seed started as the leader";
     VoterChangesFailed "voter_changes_failed" "Changes of the Raft voter set that failed; the leader retries them";
-    VotesAliveByRecentTraffic "votes_by_what_was_heard"
+    VotesAliveByRecentTraffic "votes_alive_by_recent_traffic"
         "Votes for \"alive\" that needed no probe, because the member had just sent a message";
     VotesOfOthers "votes_of_others" "Votes that were ignored because one seed sent them in the name of another";
     VotesOutOfPlace "votes_out_of_place"

@@ -22,11 +22,13 @@ const GAUGES: [Gauge; 10] = [
         u64::from(status.leader.as_ref() == Some(&status.seed))
     }),
     ("sessions", "Number of open sessions with members and observers", |status| status.sessions),
-    ("unwell", "Local health score, from 1 (healthy) to 8; a higher score lengthens timeouts", |status| {
-        u64::from(status.metrics.health_score)
-    }),
-    ("doubts_probes", "Number of running probes of suspected members", |status| status.metrics.probes),
-    ("troubles", "Number of active health warnings; `coterie status` lists them", |status| {
+    (
+        "health_score",
+        "Local health score, from 1 (healthy) to 8; a higher score lengthens timeouts",
+        |status| u64::from(status.metrics.health_score),
+    ),
+    ("suspicion_probes", "Number of running probes of suspected members", |status| status.metrics.probes),
+    ("health_warnings", "Number of active health warnings; `coterie status` lists them", |status| {
         status.warnings.len() as u64
     }),
 ];

@@ -14,7 +14,7 @@ use coterie_common::identity::seed_list::{SeedEntry, SeedList, canonical};
 use coterie_common::net::Failure;
 use coterie_common::net::cpu_watch::watch_cpu_quota;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
-use coterie_common::net::options::{HostPort, NodeArgs, env_name, parse, parse_lease};
+use coterie_common::net::options::{HostPort, NodeArgs, parse, parse_lease};
 use coterie_common::net::own_address::{AUTO, Listening, OwnAddress};
 use coterie_common::net::platform::trim_heaps_periodically;
 use coterie_common::net::process::{self, exit, stop_signal};
@@ -75,11 +75,10 @@ pub struct SeedArgs {
     /// majority of the list [example: 10.0.0.3:5011]
     #[arg(
         long = "bootstrap-without",
-        alias = "form-without",
         value_name = "IP:PORT",
         value_delimiter = ',',
         requires = "directories",
-        env = env_name("COTERIE_BOOTSTRAP_WITHOUT", "COTERIE_FORM_WITHOUT"),
+        env = "COTERIE_BOOTSTRAP_WITHOUT",
         help_heading = "Recovery"
     )]
     bootstrap_without: Vec<String>,

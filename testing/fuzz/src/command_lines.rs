@@ -9,7 +9,7 @@ use coterie_common::net::arguments::parse_from;
 /// would make the target read arbitrary directories.
 #[derive(Parser, Debug)]
 struct Node {
-    #[arg(long, alias = "list", env = "COTERIE_SEEDS", value_delimiter = ',', conflicts_with = "seed")]
+    #[arg(long, env = "COTERIE_SEEDS", value_delimiter = ',', conflicts_with = "seed")]
     seeds: Vec<String>,
     #[arg(long, env = "COTERIE_SEED")]
     seed: Option<String>,

@@ -27,7 +27,7 @@ pub struct SimulateArgs {
     #[command(flatten)]
     runner: RunnerArgs,
     /// Inject a known bug, to check that an invariant detects it
-    #[arg(long = "inject", alias = "plant", value_name = "BUG", help_heading = "Simulation")]
+    #[arg(long = "inject", value_name = "BUG", help_heading = "Simulation")]
     inject: Option<InjectedBug>,
     /// Run a fault scenario from the membership literature and print a table of results
     ///

@@ -19,13 +19,7 @@ use crate::check::report::{RunReport, Violation};
 #[derive(Args, Clone, Debug)]
 pub struct RunnerArgs {
     /// Number of runs [example: cargo sim --runs 2000]
-    #[arg(
-        long = "runs",
-        alias = "seeds",
-        value_name = "N",
-        default_value_t = 100,
-        help_heading = "Simulation"
-    )]
+    #[arg(long = "runs", value_name = "N", default_value_t = 100, help_heading = "Simulation")]
     pub runs: u64,
     /// Number of the first run, which is also its RNG seed (default: random, and printed)
     #[arg(long, value_name = "S", help_heading = "Simulation")]
@@ -40,7 +34,7 @@ pub struct RunnerArgs {
     #[arg(long, help_heading = "Simulation")]
     pub keep_going: bool,
     /// Print each run's faults and log events
-    #[arg(long = "trace", alias = "tell", help_heading = "Output")]
+    #[arg(long = "trace", help_heading = "Output")]
     pub trace: bool,
     /// Print the coverage marks that the runs reached, and fail if a required mark is missing
     #[arg(long, help_heading = "Output")]

@@ -100,13 +100,13 @@ fn fault(words: &[&str]) -> Option<Fault> {
     Some(match *words {
         ["heal"] => Fault::Heal,
         ["kill", kind, index] => Fault::Kill(host(kind, index)?),
-        ["power-off" | "darken", kind, index] => Fault::PowerOff(host(kind, index)?),
+        ["power-off", kind, index] => Fault::PowerOff(host(kind, index)?),
         ["start", kind, index] => Fault::Start(host(kind, index)?),
         ["stop", kind, index, ms] => {
             Fault::Pause(host(kind, index)?, Duration::from_millis(ms.parse().ok()?))
         }
         ["leave", "peer", index] => Fault::Leave(index.parse().ok()?),
-        ["broadcast" | "say", "peer", index] => Fault::Broadcast(index.parse().ok()?),
+        ["broadcast", "peer", index] => Fault::Broadcast(index.parse().ok()?),
         // The first node stops receiving from the second.
         ["deafen", kind, index, "to", other, other_index] => {
             Fault::Cut(host(other, other_index)?, host(kind, index)?)

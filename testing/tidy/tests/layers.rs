@@ -242,24 +242,6 @@ fn module_with_children_is_a_mod_file() {
     assert!(names.is_empty(), "move each into its directory as mod.rs: {names:?}");
 }
 
-/// `common/src/lib.rs` keeps the paths of earlier releases as hidden re-exports.
-#[test]
-fn workspace_uses_the_present_paths_of_common() {
-    let library = read(&root().join("common/src/lib.rs"));
-    let lists = library.split("#[doc(hidden)]\npub use ").skip(1);
-    let lists = lists.filter_map(|rest| Some(rest.split(';').next()?.split_once("::")?.1));
-    let former: BTreeSet<&str> = lists.flat_map(|list| list.split([' ', ',', '{', '}', '\n'])).collect();
-    assert!(former.contains("limits") && former.contains("network"), "{former:?}");
-    for path in sources_of(&CRATES) {
-        let prefix = if path.starts_with(root().join("common/src")) { "crate::" } else { "coterie_common::" };
-        // `majority` is also the name of a function.
-        let is_former =
-            |name: &String| !name.is_empty() && name != "majority" && former.contains(name.as_str());
-        let used = imported_names(&code_of(&path), prefix).into_iter().find(is_former);
-        assert_eq!(used, None, "{} uses a former path of common", relative_path(&path));
-    }
-}
-
 /// The files that define a version or an encoding, and a benchmark that compares two versions.
 const NAMES_VERSIONS: [&str; 5] = [
     "common/src/base/version/",

@@ -140,9 +140,8 @@ fn metrics_reference_is_current() {
         let mut metrics: Vec<_> = catalog.iter().map(Metric::describe).collect();
         metrics.sort_by_key(|metric| (metric.kind == "counter", metric.kind, metric.name.clone()));
         for metric in metrics {
-            let alias = metric.alias.map_or_default(|alias| format!(" Deprecated name: `{alias}`."));
             let help = cell(&sentence(&metric.help));
-            writeln!(page, "| `{}` | {} | {help}{alias} |", metric.name, metric.kind).unwrap();
+            writeln!(page, "| `{}` | {} | {help} |", metric.name, metric.kind).unwrap();
         }
         page.push('\n');
     }

@@ -267,12 +267,6 @@ impl Observer {
         self.failure("no answer")
     }
 
-    /// Waits up to `ANSWER_TIME_MAX` for the next message.
-    #[deprecated(note = "a seed may send other messages before an answer; use `request` or `wait_for`")]
-    pub async fn answer(&mut self) -> Result<SessionMessage, Failure> {
-        self.wait_for(ANSWER_TIME_MAX, Some).await
-    }
-
     /// Sends `request`, and returns the first value that `wanted` extracts from a message.
     pub async fn request<T>(
         &mut self,

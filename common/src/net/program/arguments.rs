@@ -63,9 +63,7 @@ fn merge(
 fn option_of<'a>(command: &'a Command, word: &OsStr) -> Option<&'a Arg> {
     let word = word.to_string_lossy();
     let name = word.strip_prefix("--")?.split('=').next()?;
-    command.get_arguments().find(|option| {
-        option.get_long() == Some(name) || option.get_all_aliases().is_some_and(|all| all.contains(&name))
-    })
+    command.get_arguments().find(|option| option.get_long() == Some(name))
 }
 
 /// Removes white space and empty items from the value of each flag that takes a list.
@@ -134,7 +132,7 @@ mod tests {
 
     #[derive(Parser, Debug, Default, PartialEq)]
     struct Node {
-        #[arg(long, alias = "file", env = "COTERIE_CONFIG")]
+        #[arg(long, env = "COTERIE_CONFIG")]
         config: Option<String>,
         #[arg(long, env = "COTERIE_SEEDS", value_delimiter = ',', conflicts_with = "config")]
         seeds: Vec<String>,
@@ -186,7 +184,7 @@ mod tests {
     fn flags_override_variables() {
         let both = [("COTERIE_CONFIG", "variable"), ("COTERIE_SEEDS", "variable:1")];
         assert_means(&both, &[], "--config variable");
-        assert_means(&both, &["--file=flag"], "--config flag");
+        assert_means(&both, &["--config=flag"], "--config flag");
         assert_means(&both, &["--seeds", "flag:1"], "--seeds flag:1");
         assert_means(&both[1..], &["--config", "flag"], "--config flag");
         assert_means(&[("COTERIE_SEED", "variable:1")], &["--seeds", "flag:1"], "--seeds flag:1");

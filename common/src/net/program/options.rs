@@ -14,7 +14,6 @@ use clap::{Args, Parser, ValueEnum};
 use super::arguments;
 pub use super::duration::parse_any_duration;
 use super::event_log::{DEFAULT_FILE, EventLogOptions, Events, Format, PLACEHOLDERS};
-use super::variables::variable;
 use crate::Role;
 use crate::base::limits::LEASE_RANGE;
 use crate::detection::presets::NetworkKind;
@@ -105,9 +104,8 @@ pub struct NodeArgs {
     /// [default: 800ms; wan: 4s]
     #[arg(
         long = "failure-timeout",
-        alias = "patience",
         value_name = "TIME",
-        env = env_name("COTERIE_FAILURE_TIMEOUT", "COTERIE_PATIENCE"),
+        env = "COTERIE_FAILURE_TIMEOUT",
         value_parser = parse_failure_timeout
     )]
     #[arg(help_heading = "Failure detection")]
@@ -117,15 +115,6 @@ pub struct NodeArgs {
     #[arg(long, value_name = "IP:PORT", conflicts_with = "place", value_parser = parse_target)]
     #[arg(help_heading = "Connection")]
     pub check: Option<String>,
-}
-
-/// Returns the environment variable that a renamed option reads.
-///
-/// This is `released` if only that variable is set, and `standard` otherwise. Pass the result to clap as the option's
-/// `env`, so that both variables go through the option's own parser and the flag overrides both.
-pub fn env_name(standard: &'static str, released: &'static str) -> &'static str {
-    let is_set = |name: &str| variable(name).is_some();
-    if is_set(released) && !is_set(standard) { released } else { standard }
 }
 
 /// Hides `option` from `-h`, unless it is positional or its name is in `shown`.
@@ -458,14 +447,6 @@ mod tests {
     struct Node {
         #[command(flatten)]
         args: NodeArgs,
-    }
-
-    #[test]
-    fn patience_is_an_alias_of_failure_timeout() {
-        for flag in ["--failure-timeout", "--patience"] {
-            let node = Node::try_parse_from(["node", flag, "2s"]).unwrap();
-            assert_eq!(node.args.timeouts(), Timeouts::new(Duration::from_secs(2)), "{flag}");
-        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::{diagnostics, subscriber};
 use crate::base::limits::DESCRIPTORS_MIN;
-pub use crate::net::Failure;
+use crate::net::Failure;
 use crate::net::platform::{descriptor_limit, fix_mmap_threshold};
 pub use crate::net::platform::{raise_descriptor_limit, survive_file_size_limit};
 

@@ -80,8 +80,6 @@ fn requested_format<'a>(args: &'a [String], variable: Option<&'a str>) -> Option
 /// Parses comma-separated `LEVEL` or `TARGET=LEVEL` directives. The default is warnings, except from openraft.
 fn filter(directives: &str) -> Result<Targets, Failure> {
     let filter = if directives.is_empty() { "warn,openraft=off" } else { directives };
-    // The released name of the integrations crate still selects it.
-    let filter = filter.replace("coterie_outlets", "coterie_integrations");
     filter.parse().map_err(|error| Failure::usage(format_args!("RUST_LOG={directives:?}: {error}")))
 }
 
@@ -126,15 +124,6 @@ mod tests {
         assert_eq!(format("peer --log-format=text 1", Some("json")).as_deref(), Some("text"));
         assert_eq!(format("peer 1", Some("json")).as_deref(), Some("json"));
         assert_eq!(format("lead job -- worker --log-format json", None), None, "an option of the child");
-    }
-
-    #[test]
-    fn old_crate_name_in_filter_selects_integrations() {
-        assert!(
-            filter("coterie_outlets=debug")
-                .unwrap()
-                .would_enable("coterie_integrations::http", &Level::DEBUG)
-        );
     }
 
     #[test]

@@ -97,10 +97,6 @@ pub use transfer::{ContentDigest, TransferMessage};
 use crate::base::limits::{LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::{Address, Build, Epoch, Incarnation, MemberId, RunId, Timestamp, Version};
 
-/// The earlier name of [`Joiner`].
-#[deprecated = "use `Joiner`"]
-pub type Candidate = Joiner;
-
 /// Any message that a frame can carry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Message {

@@ -13,7 +13,7 @@ pub const MARKS: [&str; 142] = [
     "links_refused_full",
     "links_duplicate",
     "dials_superfluous",
-    "dials_met_another_life",
+    "dials_met_other_run_id",
     "hellos_waited",
     "gossip_duplicates",
     "gossip_repaired",
@@ -34,15 +34,15 @@ pub const MARKS: [&str; 142] = [
     "probes_of_distant_sites",
     "probes_of_jittery_sites",
     // ballots
-    "ballots_lost",
+    "ballots_rejected",
     "ballots_joined",
-    "ballots_held_again",
+    "ballots_retried",
     "ballots_of_absence",
     "deaths_together",
     "votes_out_of_place",
     "proposals_failed",
     "proposals_waited",
-    "admissions_held_again",
+    "admissions_retried",
     // views
     "sessions_behind",
     "views_whole",
@@ -169,7 +169,7 @@ pub const MARKS: [&str; 142] = [
 
 /// The marks that a batch of runs with real nodes must reach. Those runs focus on Raft logs and disks.
 pub const REAL_NODE_MARKS: [&str; 23] = [
-    "ballots_lost",
+    "ballots_rejected",
     "ballots_joined",
     "cause_connection_lost",
     "cause_pings_missed",

@@ -46,7 +46,6 @@ pub enum Fault {
     /// A process is killed. Its kernel closes its connections.
     Kill(Host),
     /// A host loses power. Its connections end without notice.
-    #[serde(alias = "Darken")]
     PowerOff(Host),
     /// A process starts, unless one already runs on the host.
     Start(Host),
@@ -137,10 +136,8 @@ pub enum Fault {
     /// These seeds vote in an election without a winner.
     FailElection(Vec<usize>),
     /// A peer sends a broadcast.
-    #[serde(alias = "Say")]
     Broadcast(usize),
     /// A peer changes its tags.
-    #[serde(alias = "Carry")]
     SetTags(usize),
     /// A peer of a team requests a tag that its scope does not allow.
     SetForbiddenTags(usize),
@@ -369,32 +366,5 @@ impl Fault {
             _ => seeds.chain(peers).partition(|_| rng.random_bool(0.5)),
         };
         Fault::Partition(some, others)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn former_names_in_saved_plans_are_accepted() {
-        let saved = r#"[
-            {"Say": 1}, {"Carry": 2}, {"Darken": "peer 3"},
-            {"Trigger": {"Questions": [4]}},
-            {"Trigger": {"StopAll": {"secs": 1, "nanos": 0}}},
-            {"Trigger": {"UplinkGone": {"secs": 1, "nanos": 0}}},
-            {"Trigger": {"Steal": [5, {"secs": 1, "nanos": 0}]}}
-        ]"#;
-        let second = Duration::from_secs(1);
-        let expected = [
-            Fault::Broadcast(1),
-            Fault::SetTags(2),
-            Fault::PowerOff(Host::Peer(3)),
-            Fault::Trigger(Trigger::VoteRequests(vec![4])),
-            Fault::Trigger(Trigger::PauseAll(second)),
-            Fault::Trigger(Trigger::IsolateSeeds(second)),
-            Fault::Trigger(Trigger::StealCpu(5, second)),
-        ];
-        assert_eq!(serde_json::from_str::<Vec<Fault>>(saved).unwrap(), expected);
     }
 }

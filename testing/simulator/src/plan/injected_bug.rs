@@ -366,42 +366,6 @@ impl InjectedBug {
         [InjectedBug::ListsAreNotCompared, InjectedBug::ChecksAreNotSpread];
 }
 
-/// Earlier names of bugs, which `--inject` still accepts.
-const ALIASES: [(&str, InjectedBug); 32] = [
-    ("LogForgets", InjectedBug::CommittedEntryLost),
-    ("AnybodySigns", InjectedBug::LeaderForgesVotes),
-    ("AnybodySpeaks", InjectedBug::BroadcastsNotVerified),
-    ("ProbesGiveUp", InjectedBug::ProbeTimeoutTooShort),
-    ("RemovedAreNotTold", InjectedBug::RemovalNotSent),
-    ("TagsAreForgotten", InjectedBug::TagUpdatesDropped),
-    ("GossipNotPassedOn", InjectedBug::GossipNotForwarded),
-    ("EndedComeBack", InjectedBug::DeadMemberResurrected),
-    ("StagesReversed", InjectedBug::BallotTimesSwapped),
-    ("EveryHelloMends", InjectedBug::EveryHelloClaimsRepair),
-    ("NobodyMends", InjectedBug::OverlayRepairsDropped),
-    ("LeavesWithoutAWord", InjectedBug::LeaveNotAnnounced),
-    ("WrongUnitOfTime", InjectedBug::ClockTooFast),
-    ("EmptySeedTakesPart", InjectedBug::WipedSeedVotes),
-    ("CopiesGoOn", InjectedBug::StaleDirectoryAccepted),
-    ("ClustersMix", InjectedBug::ForeignSeedAccepted),
-    ("SessionsMix", InjectedBug::ForeignSessionAccepted),
-    ("NobodyComplains", InjectedBug::WarningsNotLogged),
-    ("RejectionsAreNotTold", InjectedBug::RejectionNotSent),
-    ("AcquittalsAreForgotten", InjectedBug::NoCoolDown),
-    ("NobodyDoubtsItself", InjectedBug::NoHealthScore),
-    ("LateIsNotLate", InjectedBug::NoStallDetection),
-    ("NothingIsLearnt", InjectedBug::NoAdaptiveTimeouts),
-    ("BudgetsAreEndless", InjectedBug::NoProbeBudgets),
-    ("NothingIsHeldAsEvidence", InjectedBug::RecentTrafficIgnored),
-    ("SilenceIsTheOthers", InjectedBug::NoIsolationDetection),
-    ("ReturnsTeachNothing", InjectedBug::NoRemovalSlowdown),
-    ("PromisesAreBroken", InjectedBug::VotesIgnoreLeases),
-    ("VotersPromise", InjectedBug::GrantsIgnoreVotes),
-    ("StartersForget", InjectedBug::RestartsIgnoreLeases),
-    ("LeasesCountFromTheAnswer", InjectedBug::LeaseStartsAtGrant),
-    ("FormerVotersPromise", InjectedBug::GrantsIgnoreVoterChanges),
-];
-
 impl fmt::Display for InjectedBug {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
@@ -412,9 +376,6 @@ impl FromStr for InjectedBug {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if let Some((_, bug)) = ALIASES.into_iter().find(|(alias, _)| *alias == text) {
-            return Ok(bug);
-        }
         let scenario_bugs = || {
             InjectedBug::MECHANISMS
                 .into_iter()

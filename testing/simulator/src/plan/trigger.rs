@@ -16,16 +16,13 @@ use crate::model::machine::CpuModel;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Trigger {
     /// Other programs take the CPU, so every step is slower by this factor.
-    #[serde(alias = "Steal")]
     StealCpu(u32, Duration),
     /// All nodes pause, as during the migration of a virtual machine.
-    #[serde(alias = "StopAll")]
     PauseAll(Duration),
     /// Every peer sends this number of broadcasts, one per millisecond.
     Flood(u32),
     /// These peers send each neighbour a vote request about every member at once. Coterie's peers keep to a budget, but
     /// another implementation may not.
-    #[serde(alias = "Questions")]
     VoteRequests(Vec<usize>),
     /// These peers are killed at once.
     MassDeath(Vec<usize>),
@@ -34,7 +31,6 @@ pub enum Trigger {
     /// Every disk is slower by this factor.
     SlowDisks(u32, Duration),
     /// The seeds can reach each other but no peer.
-    #[serde(alias = "UplinkGone")]
     IsolateSeeds(Duration),
 }
 

@@ -69,7 +69,7 @@ fn random_knobs_alone_cause_no_suspicion() {
         let swarm =
             Swarm { chaos: Duration::from_secs(10), has_random_knobs: true, lease, ..Swarm::calm(3, 4) };
         let marks = run(&Plan::new(number, swarm, Vec::new()), None).unwrap().marks;
-        assert_eq!((marks.suspicions(), marks.get("ballots_lost")), (0, 0), "in run {number}");
+        assert_eq!((marks.suspicions(), marks.get("ballots_rejected")), (0, 0), "in run {number}");
     }
 }
 

@@ -99,7 +99,7 @@ const deeds = () => {
     make('span', {}, inspect(node)),
     isDead ? button('start', `start ${first}`) : button('kill', `kill ${first}`),
     ...(isDead ? [] : [button('pause for 3 s', `stop ${first} 3000`)]),
-    ...(isPeer ? [button('send a message', `say ${first}`), button('leave', `leave ${first}`)] : []),
+    ...(isPeer ? [button('send a message', `broadcast ${first}`), button('leave', `leave ${first}`)] : []),
     ...(second ? [button(`partition from ${labelOf(second)}`, `cut ${second} ${first}`)] : []),
     button('heal the network', 'heal'),
   ];
