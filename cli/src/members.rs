@@ -139,7 +139,7 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
                 let tolerance =
                     tolerances.get(&member.id).map_or_default(|time| format!(" pause_tolerance={time:?}"));
                 // Every tag has an equals sign, so none can imitate these words.
-                let is_draining = catalog.of(member.id).is_some_and(|own| own.is_draining);
+                let is_draining = catalog.advertisement_of(member.id).is_some_and(|own| own.is_draining);
                 let draining = mark(is_draining, "draining");
                 let unreachable = mark(failures.unreachable.contains(&member.id), "unreachable");
                 let reason = drains

@@ -57,10 +57,9 @@ pub use state::election::{Campaign, CampaignUpdate, KnownLeaders, Leaders};
 pub use state::rejection::{RejectReason, Rejection};
 pub use state::service::{
     Advertisement, Availability, Catalog, CatalogUpdate, ConsulFields, Endpoint, Health, HealthReasons,
-    Instance, InstanceChanges, InvalidServiceName, MemberInstanceChanges, MemberInstances, PendingCatalog,
-    Service, ServiceError, ServiceInstance, ServiceUpdate, TaggedAddress, check_catalog_name,
-    check_instance_totals, check_instances, check_service_name, differing_ids, differing_instances,
-    find_instance, health_reason,
+    InstanceChanges, InvalidServiceName, MemberInstanceChanges, MemberInstances, PendingCatalog, Service,
+    ServiceError, ServiceInstance, ServiceUpdate, TaggedAddress, check_catalog_name, check_instance_totals,
+    check_instances, check_service_name, differing_ids, differing_instances, find_instance, health_reason,
 };
 pub use state::view::{Change, Ended, Ending, Event, Past, Tally, View};
 pub use wire::message::Message;

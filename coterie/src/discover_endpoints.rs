@@ -1,18 +1,18 @@
-//! All endpoints of a service, including registered instances, for a tower load balancer.
+//! Turns catalogs into the insertions and removals that a tower load balancer needs.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use coterie_common::{Catalog, Endpoint, MemberId};
+use coterie_common::{Endpoint, MemberId, check_catalog_name};
 use futures_core::Stream;
 use tower::discover::Change;
 
-use crate::balancer_changes::{BalancerChanges, Target};
-use crate::{Error, LocalMember};
+use crate::{CatalogChanges, Error, LocalMember};
 
 impl LocalMember {
-    /// Returns the [available endpoints](Catalog::available_endpoints) of `service` as a
+    /// Returns the [available endpoints](crate::Catalog::available_endpoints) of `service` as a
     /// [`tower::discover::Discover`]. Requires the `tower` feature.
     ///
     /// Each time an endpoint becomes available, `make_service` creates the client for it. That function runs while the
@@ -41,7 +41,13 @@ impl LocalMember {
         service: &str,
         make_service: F,
     ) -> Result<DiscoverEndpoints<F>, Error> {
-        Ok(DiscoverEndpoints { changes: BalancerChanges::new(self, service)?, make_service })
+        check_catalog_name(service).map_err(Error::Usage)?;
+        Ok(DiscoverEndpoints {
+            service: service.to_owned(),
+            catalogs: self.catalog_changes(),
+            plan: Plan::default(),
+            make_service,
+        })
     }
 }
 
@@ -56,7 +62,9 @@ impl LocalMember {
 /// stream never ends, because a balancer would then keep its last endpoints forever.
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct DiscoverEndpoints<F> {
-    changes: BalancerChanges<Endpoint>,
+    service: String,
+    catalogs: CatalogChanges,
+    plan: Plan,
     make_service: F,
 }
 
@@ -65,7 +73,10 @@ impl<F> Unpin for DiscoverEndpoints<F> {}
 
 impl<F> fmt::Debug for DiscoverEndpoints<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DiscoverEndpoints").field("changes", &self.changes).finish_non_exhaustive()
+        f.debug_struct("DiscoverEndpoints")
+            .field("service", &self.service)
+            .field("plan", &self.plan)
+            .finish_non_exhaustive()
     }
 }
 
@@ -74,18 +85,93 @@ impl<S, F: FnMut(Endpoint) -> S> Stream for DiscoverEndpoints<F> {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        this.changes.poll(cx, &mut this.make_service).map(Some)
+        while let Poll::Ready(catalog) = Pin::new(&mut this.catalogs).poll_next(cx) {
+            let Some(catalog) = catalog else { return Poll::Ready(Some(Err(Error::Ended))) };
+            this.plan.update(catalog.available_endpoints(&this.service));
+        }
+        let change = match this.plan.next_change() {
+            Some(Change::Insert(key, endpoint)) => Change::Insert(key, (this.make_service)(endpoint)),
+            Some(Change::Remove(key)) => Change::Remove(key),
+            None => return Poll::Pending,
+        };
+        Poll::Ready(Some(Ok(change)))
     }
 }
 
-impl Target for Endpoint {
-    type Key = (MemberId, String);
+/// An endpoint's member and the ID of its instance.
+type Key = (MemberId, String);
 
-    fn key(&self) -> Self::Key {
-        (self.member, self.instance.id.clone())
+/// The endpoints that the reader has, and the changes that it still needs.
+#[derive(Debug, Default)]
+struct Plan {
+    /// The endpoints that were inserted and not removed since.
+    inserted: BTreeMap<Key, Endpoint>,
+    /// The changes that turn `inserted` into the available endpoints, removals first.
+    changes: VecDeque<Change<Key, Endpoint>>,
+}
+
+impl Plan {
+    /// Replaces the planned changes with those that lead to `available`.
+    fn update(&mut self, available: &[Endpoint]) {
+        let wanted: BTreeMap<Key, &Endpoint> = available
+            .iter()
+            .map(|endpoint| ((endpoint.member, endpoint.instance.id.clone()), endpoint))
+            .collect();
+        // A changed endpoint needs a removal too. After a bare insertion, tower uses the old client until the new one is ready.
+        let removed = self.inserted.iter().filter(|(key, old)| wanted.get(*key) != Some(old));
+        let added = wanted.iter().filter(|(key, new)| self.inserted.get(*key) != Some(**new));
+        let removals = removed.map(|(key, _)| Change::Remove(key.clone()));
+        self.changes = removals
+            .chain(added.map(|(key, new)| Change::Insert(key.clone(), Endpoint::clone(new))))
+            .collect();
     }
 
-    fn available<'a>(catalog: &'a Catalog, service: &str) -> &'a [Self] {
-        catalog.available_endpoints(service)
+    fn next_change(&mut self) -> Option<Change<Key, Endpoint>> {
+        let change = self.changes.pop_front()?;
+        match &change {
+            Change::Insert(key, endpoint) => self.inserted.insert(key.clone(), endpoint.clone()),
+            Change::Remove(key) => self.inserted.remove(key),
+        };
+        Some(change)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::{Address, Catalog, Incarnation, ServiceInstance};
+
+    use super::*;
+
+    /// Plans for instances given as incarnation and port, and describes the next `count` changes.
+    fn advance(plan: &mut Plan, available: &[(u64, u16)], count: usize) -> Vec<String> {
+        let mut catalog = Catalog::default();
+        for &(incarnation, port) in available {
+            let address = Address::new([10, 0, 0, 1].into(), 6_001);
+            let member = MemberId { address, incarnation: Incarnation(incarnation) };
+            catalog.set_instances(member, vec![ServiceInstance::new("web", port)]);
+        }
+        plan.update(catalog.available_endpoints("web"));
+        let describe = |change: Change<Key, Endpoint>| match change {
+            Change::Insert((member, _), it) => format!("+{}:{}", member.incarnation.0, it.instance.port),
+            Change::Remove((member, _)) => format!("-{}", member.incarnation.0),
+        };
+        std::iter::from_fn(|| plan.next_change()).take(count).map(describe).collect()
+    }
+
+    #[test]
+    fn only_changed_instances_are_replaced() {
+        let mut plan = Plan::default();
+        assert_eq!(advance(&mut plan, &[(1, 80), (2, 80)], 9), ["+1:80", "+2:80"]);
+        assert_eq!(advance(&mut plan, &[(1, 80), (2, 80)], 9), [""; 0]);
+        assert_eq!(advance(&mut plan, &[(1, 81), (2, 80)], 9), ["-1", "+1:81"]);
+        assert_eq!(advance(&mut plan, &[(1, 81), (3, 80)], 9), ["-2", "+3:80"]);
+    }
+
+    #[test]
+    fn newer_catalog_replaces_undelivered_changes() {
+        let mut plan = Plan::default();
+        assert_eq!(advance(&mut plan, &[(1, 80), (2, 80)], 1), ["+1:80"]);
+        assert_eq!(advance(&mut plan, &[(1, 81)], 1), ["-1"]);
+        assert_eq!(advance(&mut plan, &[(1, 80)], 9), ["+1:80"]);
     }
 }

@@ -30,7 +30,7 @@ impl LocalMember {
     ///
     /// # Errors
     ///
-    /// - [`Error::Usage`] if a field is invalid, or the ID is the name of a service that this member advertises.
+    /// - [`Error::Usage`] if a field is invalid.
     /// - [`Error::Limit`] if the instance, this member's instances or the cluster's would exceed a limit or a quota.
     /// - [`Error::NotAllowed`] if the member's token does not allow the service or the address.
     /// - [`Error::NeedsUpgrade`] if the cluster version is below 5.

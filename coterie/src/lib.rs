@@ -1,12 +1,8 @@
 #![doc = include_str!("../README.md")]
 
-#[cfg(feature = "tower")]
-mod balancer_changes;
 mod changes;
 mod death_cursor;
 mod deaths;
-#[cfg(feature = "tower")]
-mod discover;
 #[cfg(feature = "tower")]
 mod discover_endpoints;
 mod election;
@@ -34,7 +30,7 @@ pub use coterie_common::detection::presets::NetworkKind;
 pub use coterie_common::health::metric::{Metrics, Sample};
 pub use coterie_common::state::rendezvous::{Assignment, InvalidShardCount, Shards};
 pub use coterie_common::state::service::{
-    Advertisement, Catalog, Endpoint, Health, Instance, InvalidServiceName, Service, ServiceInstance,
+    Advertisement, Catalog, Endpoint, Health, InvalidServiceName, Service, ServiceInstance,
     check_service_name,
 };
 pub use coterie_common::wire::message::ClusterId;
@@ -42,8 +38,6 @@ pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Member, MemberI
 pub use coterie_peer::core::{LossReason, MissCause, Missed};
 pub use coterie_peer::tokio_shell::ChangeSource;
 pub use deaths::{DeathEvent, Deaths};
-#[cfg(feature = "tower")]
-pub use discover::Discover;
 #[cfg(feature = "tower")]
 pub use discover_endpoints::DiscoverEndpoints;
 pub use election::{Election, Leader, LeaderChanges, Leadership};

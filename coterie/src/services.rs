@@ -1,11 +1,11 @@
-//! Service discovery: this member's own services, and the catalog of all members' services.
+//! Service discovery: this member's maintenance mode, and the catalog of all members' services.
 
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use coterie_common::{Advertisement, Catalog, Service, ServiceError};
+use coterie_common::{Catalog, ServiceError};
 use futures_core::Stream;
 use tokio::sync::watch;
 
@@ -38,105 +38,19 @@ impl LocalMember {
         CatalogChanges { update: Box::pin(std::future::ready(Some(self.services().catalog()))) }
     }
 
-    /// Advertises a healthy service called `name` at `port` of this member's IP address. It replaces any service of
-    /// this member with that name.
-    ///
-    /// **Superseded** by [`register`](Self::register), unless the cluster version is still 4.
-    ///
-    /// A name has 1 to 63 lower-case ASCII letters, digits and `-`, and starts and ends with a letter or a digit. The
-    /// call waits until this member's [`catalog`](Self::catalog) shows the change, for at most 10 s. The member
-    /// advertises its services again whenever it rejoins.
-    ///
-    /// # Errors
-    ///
-    /// - [`Error::Usage`] if the name is invalid or is the ID of a [registered](Self::register) instance, or the port is 0.
-    /// - [`Error::Limit`] if this member would have more than 32 services, or the cluster more than 25,000 instances
-    ///   (100,000 with large views).
-    ///   The quota of the member's token has the same effect.
-    /// - [`Error::NotAllowed`] if the member's token does not allow the service.
-    /// - [`Error::NeedsUpgrade`] if the cluster version is below 4.
-    /// - [`Error::Unsure`] if the change is not committed within 10 s, for example because there is no quorum.
-    /// - [`Error::Ended`] if this member has stopped.
-    ///
-    /// After `NeedsUpgrade` or `Unsure`, the member keeps the change and commits it as soon as it can. After the other
-    /// errors, the service is not advertised.
-    ///
-    /// # Cancellation
-    ///
-    /// After its first poll, the change continues even if the future is dropped.
-    pub async fn advertise(&self, name: impl Into<String>, port: u16) -> Result<(), Error> {
-        let name = name.into();
-        let mut is_new = false;
-        let service = Service { port, is_healthy: true };
-        self.services()
-            .update(|own| is_new = own.services.insert(name.clone(), service).is_none())
-            .map_err(to_error)?;
-        let result = self.wait_for_service(&name).await;
-        if matches!(result, Err(Error::NotAllowed(_))) || (is_new && matches!(result, Err(Error::Limit(_)))) {
-            // The service must not appear later. At the cluster's limit, the seeds would also reject changes of health.
-            self.services().update(|own| _ = own.services.remove(&name)).map_err(to_error)?;
-        }
-        result
-    }
-
-    /// Marks this member's service `name` as healthy or unhealthy. An unhealthy service stays in the catalog, but is
-    /// not [available](Catalog::available_endpoints). Health never affects membership.
-    ///
-    /// **Superseded** by [`set_instance_health`](Self::set_instance_health). It applies only to advertised services.
-    ///
-    /// Each change is a Raft log entry, so damp a check that may flap. A call that changes nothing sends nothing. The
-    /// call waits, and can be cancelled, as [`advertise`](Self::advertise) describes.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Usage`] if this member does not advertise `name`, and otherwise as [`advertise`](Self::advertise).
-    pub async fn set_healthy(&self, name: &str, is_healthy: bool) -> Result<(), Error> {
-        let mut is_advertised = false;
-        let change = |own: &mut Advertisement| {
-            is_advertised =
-                own.services.get_mut(name).map(|service| service.is_healthy = is_healthy).is_some();
-        };
-        self.services().update(change).map_err(to_error)?;
-        if !is_advertised {
-            return Err(Error::Usage(format!("this member has no service {name:?}; advertise it first")));
-        }
-        self.wait_for_service(name).await
-    }
-
-    /// Stops advertising the service `name`. It is not an error if this member has no such service.
-    ///
-    /// **Superseded** by [`deregister`](Self::deregister). It applies only to advertised services.
-    ///
-    /// The call waits, and can be cancelled, as [`advertise`](Self::advertise) describes.
-    ///
-    /// # Errors
-    ///
-    /// As [`advertise`](Self::advertise).
-    pub async fn withdraw(&self, name: &str) -> Result<(), Error> {
-        self.change_services(|own| _ = own.services.remove(name)).await
-    }
-
     /// Starts or ends maintenance mode. While a member is draining, none of its services is
     /// [available](Catalog::available_endpoints). It stays a member, and keeps its leaderships and hashed shards. It hands the
     /// shards of its [groups](crate::ShardGroup) over, but the call does not wait for that.
     ///
-    /// The call waits, and can be cancelled, as [`advertise`](Self::advertise) describes. Other members may learn of
+    /// The call waits, and can be cancelled, as [`register`](Self::register) describes. Other members may learn of
     /// the change slightly later, so keep serving for a moment.
     ///
     /// # Errors
     ///
-    /// As [`advertise`](Self::advertise).
+    /// [`Error::Unsure`] or [`Error::Ended`], as for [`register`](Self::register).
     pub async fn set_draining(&self, is_draining: bool) -> Result<(), Error> {
-        self.change_services(|own| own.is_draining = is_draining).await
-    }
-
-    async fn change_services(&self, change: impl FnOnce(&mut Advertisement)) -> Result<(), Error> {
-        self.services().update(change).map_err(to_error)?;
+        self.services().update(|own| own.is_draining = is_draining).map_err(to_error)?;
         self.wait_for_commit(self.services().committed()).await
-    }
-
-    async fn wait_for_service(&self, name: &str) -> Result<(), Error> {
-        self.wait_for_commit(self.services().service_committed(name)).await
     }
 
     pub(crate) async fn wait_for_commit(

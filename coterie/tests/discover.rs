@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coterie::testing::TestCluster;
-use coterie::{Error, Instance, LocalMember, ViewEvent};
+use coterie::{Endpoint, Error, Health, LocalMember, ServiceInstance, ViewEvent};
 use coterie_common::net::ports;
 use coterie_test_support::with_deadline;
 use futures_util::{FutureExt, StreamExt};
@@ -24,14 +24,15 @@ use crate::outages::start_seed;
 type Balancer = BoxService<(), char, BoxError>;
 
 fn new_balancer(member: &LocalMember) -> Balancer {
-    async fn read_name(instance: Instance) -> std::io::Result<char> {
-        Ok(TcpStream::connect(instance.address()).await?.read_u8().await?.into())
+    async fn read_name(endpoint: Endpoint) -> std::io::Result<char> {
+        Ok(TcpStream::connect(endpoint.authority()).await?.read_u8().await?.into())
     }
-    let instances = member.discover("web", |instance| service_fn(move |()| read_name(instance))).unwrap();
+    let instances =
+        member.discover_endpoints("web", |it| service_fn(move |()| read_name(it.clone()))).unwrap();
     BoxService::new(Balance::new(PendingRequestsDiscover::new(instances, CompleteOnResponse::default())))
 }
 
-/// Advertises a new backend that answers with `name`. It outlives the member, so only discovery can stop its traffic.
+/// Registers a new backend that answers with `name`. It outlives the member, so only discovery can stop its traffic.
 async fn serve(member: &LocalMember, name: u8) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -40,7 +41,7 @@ async fn serve(member: &LocalMember, name: u8) -> u16 {
             let _ = listener.accept().await.unwrap().0.write_u8(name).await;
         }
     });
-    member.advertise("web", port).await.unwrap();
+    member.register(ServiceInstance::new("web", port)).await.unwrap();
     port
 }
 
@@ -62,7 +63,15 @@ async fn wait_for_backends(balancer: &mut Balancer, names: &str) {
 async fn wait_for_ports(member: &LocalMember, ports: &[u16]) {
     let mut catalogs = member.catalog_changes();
     let has_ports = async {
-        while !catalogs.next().await.unwrap().available("web").iter().map(|it| &it.port).eq(ports) {}
+        while !catalogs
+            .next()
+            .await
+            .unwrap()
+            .available_endpoints("web")
+            .iter()
+            .map(|it| &it.instance.port)
+            .eq(ports)
+        {}
     };
     with_deadline("the ports in the catalog", has_ports).await;
 }
@@ -76,7 +85,7 @@ async fn balancer_follows_health_drain_port_and_death() {
     let cluster = TestCluster::start(1).await.unwrap();
     let (client, a, b) = (join(&cluster).await, join(&cluster).await, join(&cluster).await);
     let mut balancer = new_balancer(&client);
-    client.advertise("other", 1).await.unwrap();
+    client.register(ServiceInstance::new("other", 1)).await.unwrap();
     assert!(timeout(Duration::from_millis(50), balancer.ready()).await.is_err(), "no instance exists yet");
     // This request waits inside the balancer, so the first instance must wake it.
     let waiting = tokio::spawn(new_balancer(&client).oneshot(()));
@@ -85,9 +94,9 @@ async fn balancer_follows_health_drain_port_and_death() {
     serve(&b, b'b').await;
     wait_for_backends(&mut balancer, "ab").await;
 
-    a.set_healthy("web", false).await.unwrap();
+    a.set_instance_health("web", Health::Unhealthy).await.unwrap();
     wait_for_backends(&mut balancer, "b").await;
-    a.set_healthy("web", true).await.unwrap();
+    a.set_instance_health("web", Health::Healthy).await.unwrap();
     b.set_draining(true).await.unwrap();
     wait_for_backends(&mut balancer, "a").await;
     b.set_draining(false).await.unwrap();
@@ -107,14 +116,14 @@ async fn balancer_follows_health_drain_port_and_death() {
 async fn lagging_discover_skips_to_the_newest_instances() {
     let cluster = TestCluster::start(1).await.unwrap();
     let (client, backend) = (join(&cluster).await, join(&cluster).await);
-    let invalid = client.discover("Web", drop).unwrap_err();
+    let invalid = client.discover_endpoints("Web", drop).unwrap_err();
     assert!(matches!(&invalid, Error::Usage(text) if text.contains("Web")), "{invalid}");
-    let mut changes = client.discover("web", |instance| instance.port).unwrap();
-    backend.advertise("web", 1).await.unwrap();
+    let mut changes = client.discover_endpoints("web", |it| it.instance.port).unwrap();
+    backend.register(ServiceInstance::new("web", 1)).await.unwrap();
     let first = with_deadline("the instance", changes.next()).await;
-    assert!(matches!(first, Some(Ok(Change::Insert(member, 1))) if member == id(&backend)), "{first:?}");
+    assert!(matches!(first, Some(Ok(Change::Insert((member, _), 1))) if member == id(&backend)), "{first:?}");
     for port in 2..=5 {
-        backend.advertise("web", port).await.unwrap();
+        backend.register(ServiceInstance::new("web", port)).await.unwrap();
     }
     wait_for_ports(&client, &[5]).await;
     let rest: Vec<_> = std::iter::from_fn(|| changes.next().now_or_never()?).collect();
@@ -149,7 +158,7 @@ async fn balancer_survives_a_rejoin_with_reset_epochs() {
     let _seed = start_seed(&address, &directory.path().join("empty")).await;
     wait_for_change(&mut changes, "the reset", |change| change.event == ViewEvent::EpochsReset).await;
     wait_for_ports(&client, &[port]).await;
-    assert!(client.catalog().available("web")[0].member.incarnation < before.incarnation);
+    assert!(client.catalog().available_endpoints("web")[0].member.incarnation < before.incarnation);
     wait_for_backends(&mut balancer, "a").await;
     serve(&a, b'c').await;
     wait_for_backends(&mut balancer, "c").await;
@@ -165,7 +174,7 @@ async fn endpoints_are_inserted_and_replaced_by_id() {
         Ok(Change::Remove((_, id))) => format!("-{id}"),
         Err(error) => format!("{error:?}"),
     };
-    let web = |id: &str| coterie::ServiceInstance::new("web", 80).with_id(id);
+    let web = |id: &str| ServiceInstance::new("web", 80).with_id(id);
     member.register(web("a")).await.unwrap();
     member.register(web("b").with_address("db")).await.unwrap();
     assert_eq!([next().await, next().await], ["+a 127.0.0.1:80", "+b db:80"]);

@@ -77,7 +77,7 @@ async fn member_becomes_a_reader_of_services_with_its_first_read() {
         wait_for("the number of readers", of_seed, |it| it.get("coterie_service_readers") == Some(count))
             .await;
     };
-    one.advertise("web", 80).await.unwrap();
+    one.register(coterie::ServiceInstance::new("web", 80)).await.unwrap();
     wait_for_readers(0.0).await;
     drop(one.catalog());
     wait_for_readers(1.0).await;

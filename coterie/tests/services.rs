@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use coterie::testing::TestCluster;
 use coterie::{Catalog, Endpoint, Error, Health, LocalMember, ServiceInstance};
-use coterie_common::base::limits::SERVICES_PER_MEMBER_MAX;
 use coterie_test_support::with_deadline;
 use futures_util::FutureExt;
 
@@ -16,7 +15,7 @@ async fn join(cluster: &TestCluster) -> LocalMember {
 
 /// Returns the ports of the available instances of `web`.
 fn ports(catalog: &Catalog) -> Vec<u16> {
-    let mut ports: Vec<u16> = catalog.available("web").iter().map(|instance| instance.port).collect();
+    let mut ports: Vec<u16> = catalog.available_endpoints("web").iter().map(|it| it.instance.port).collect();
     ports.sort_unstable();
     ports
 }
@@ -40,22 +39,22 @@ async fn health_and_draining_reach_every_member_and_keep_membership() {
     let (one, other) = (join(&cluster).await, join(&cluster).await);
     let before = id(&one);
     assert_eq!(*one.catalog(), Catalog::default());
-    one.advertise("web", 81).await.unwrap();
+    one.register(ServiceInstance::new("web", 81)).await.unwrap();
     assert_eq!(ports(&one.catalog()), [81], "a member reads its own write");
-    other.advertise("web", 82).await.unwrap();
+    other.register(ServiceInstance::new("web", 82)).await.unwrap();
     let late = join(&cluster).await;
     assert_eq!(ports(&late.catalog()), [81, 82], "the first view comes with the catalog");
 
-    one.set_healthy("web", false).await.unwrap();
+    one.set_instance_health("web", Health::Unhealthy).await.unwrap();
     let catalog = wait_for_ports(&late, &[82]).await;
-    assert_eq!(catalog.instances("web").count(), 2);
+    assert_eq!(catalog.endpoints("web").len(), 2);
     assert_eq!(catalog, one.catalog());
-    one.set_healthy("web", true).await.unwrap();
+    one.set_instance_health("web", Health::Healthy).await.unwrap();
     other.set_draining(true).await.unwrap();
-    assert!(wait_for_ports(&late, &[81]).await.of(id(&other)).unwrap().is_draining);
+    assert!(wait_for_ports(&late, &[81]).await.endpoints_of(id(&other))[0].is_member_draining);
     other.set_draining(false).await.unwrap();
-    one.withdraw("web").await.unwrap();
-    assert_eq!(wait_for_ports(&late, &[82]).await.of(before), None);
+    one.deregister("web").await.unwrap();
+    assert_eq!(wait_for_ports(&late, &[82]).await.endpoints_of(before), []);
     assert!(late.view().get(before).unwrap().tags.is_empty());
 }
 
@@ -63,15 +62,15 @@ async fn health_and_draining_reach_every_member_and_keep_membership() {
 async fn departure_removes_instances_no_later_than_the_view() {
     let cluster = TestCluster::start(1).await.unwrap();
     let (reader, leaves, dies) = (join(&cluster).await, join(&cluster).await, join(&cluster).await);
-    leaves.advertise("web", 81).await.unwrap();
-    dies.advertise("web", 82).await.unwrap();
+    leaves.register(ServiceInstance::new("web", 81)).await.unwrap();
+    dies.register(ServiceInstance::new("web", 82)).await.unwrap();
     wait_for_ports(&reader, &[81, 82]).await;
     let mut changes = reader.changes();
     let mut own_changes = leaves.catalog_changes();
     leaves.leave().await;
     drop(dies);
     with_deadline("both departures", async { while changes.next().await.unwrap().view.len() > 1 {} }).await;
-    assert_eq!(reader.catalog().names().count(), 0);
+    assert_eq!(reader.catalog().endpoint_names().count(), 0);
     with_deadline("the stream's end", async { while own_changes.next().await.is_some() {} }).await;
     assert_eq!(own_changes.next().await, None);
 }
@@ -81,48 +80,28 @@ async fn concurrent_changes_of_services_and_tags_all_commit() {
     let cluster = TestCluster::start(3).await.unwrap();
     let member = join(&cluster).await;
     let (web, api, tags) = tokio::join!(
-        member.advertise("web", 81),
-        member.advertise("api", 82),
+        member.register(ServiceInstance::new("web", 81)),
+        member.register(ServiceInstance::new("api", 82)),
         member.set_tags([("zone", "b")])
     );
     assert_eq!((web, api, tags.map(drop)), (Ok(()), Ok(()), Ok(())));
-    assert_eq!(member.catalog().names().collect::<Vec<_>>(), ["api", "web"]);
+    assert_eq!(member.catalog().endpoint_names().collect::<Vec<_>>(), ["api", "web"]);
 
     // Both futures are dropped after their first poll. Only the last state may count as committed.
     for is_healthy in [false, true] {
-        let _ = member.set_healthy("web", is_healthy).now_or_never();
+        let _ = member.set_instance_health("web", is_healthy.into()).now_or_never();
     }
-    member.set_healthy("api", false).await.unwrap();
-    assert_eq!((ports(&member.catalog()), member.catalog().available("api").len()), (vec![81], 0));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn invalid_changes_are_rejected_and_change_nothing() {
-    let cluster = TestCluster::start(1).await.unwrap();
-    let member = join(&cluster).await;
-    std::assert_matches!(member.advertise("Web", 80).await, Err(Error::Usage(_)));
-    std::assert_matches!(member.advertise("web", 0).await, Err(Error::Usage(_)));
-    std::assert_matches!(member.set_healthy("web", true).await, Err(Error::Usage(_)));
-    assert_eq!(member.withdraw("web").await, Ok(()));
-    assert_eq!(*member.catalog(), Catalog::default());
-    for number in 0..SERVICES_PER_MEMBER_MAX {
-        member.advertise(format!("s{number}"), 80).await.unwrap();
-    }
-    std::assert_matches!(member.advertise("web", 80).await, Err(Error::Limit(_)));
-    member.set_draining(true).await.unwrap();
-    assert_eq!(member.catalog().names().count(), SERVICES_PER_MEMBER_MAX);
-
-    member.clone().leave().await;
-    assert_eq!(member.set_draining(false).await, Err(Error::Ended));
+    member.set_instance_health("api", Health::Unhealthy).await.unwrap();
+    assert_eq!((ports(&member.catalog()), member.catalog().available_endpoints("api").len()), (vec![81], 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_keeps_its_catalog_without_a_quorum() {
     let mut cluster = TestCluster::start(1).await.unwrap();
     let member = join(&cluster).await;
-    member.advertise("web", 81).await.unwrap();
+    member.register(ServiceInstance::new("web", 81)).await.unwrap();
     cluster.seeds.remove(0).stop().await;
-    std::assert_matches!(member.set_healthy("web", false).await, Err(Error::Unsure(_)));
+    std::assert_matches!(member.set_instance_health("web", Health::Unhealthy).await, Err(Error::Unsure(_)));
     assert_eq!(ports(&member.catalog()), [81]);
 }
 
@@ -136,7 +115,7 @@ async fn instances_reach_every_member_and_end_with_their_own() {
     let member = join(&cluster).await;
     let canary = ServiceInstance::new("web", 82).with_id("b").with_tag("canary").with_metadata("k", "v");
     let (plain, first, second) = tokio::join!(
-        member.advertise("web", 81),
+        member.register(ServiceInstance::new("web", 81)),
         member.register(ServiceInstance::new("web", 80).with_id("a").with_address("2001:db8::1")),
         member.register(canary.clone().with_weight(5)),
     );
@@ -144,9 +123,9 @@ async fn instances_reach_every_member_and_end_with_their_own() {
     assert_eq!(authorities(&member.catalog()), ["[2001:db8::1]:80", "127.0.0.1:82", "127.0.0.1:81"]);
     let reader = join(&cluster).await;
     assert_eq!(*reader.catalog().endpoints("web")[1].instance, canary.with_weight(5));
-    assert_eq!(ports(&reader.catalog()), [81], "an `Instance` is one per member");
+    assert_eq!(ports(&reader.catalog()), [80, 81, 82]);
 
-    member.set_healthy("web", false).await.unwrap();
+    member.set_instance_health("web", Health::Unhealthy).await.unwrap();
     member.set_instance_health("b", Health::Degraded).await.unwrap();
     member.set_instance_draining("a", true).await.unwrap();
     assert_eq!(authorities(&member.catalog()), ["127.0.0.1:82"]);
@@ -154,16 +133,16 @@ async fn instances_reach_every_member_and_end_with_their_own() {
     member.set_draining(true).await.unwrap();
     assert_eq!(authorities(&member.catalog()), [""; 0]);
     member.set_draining(false).await.unwrap();
-    member.withdraw("web").await.unwrap();
+    member.deregister("web").await.unwrap();
     member.register(ServiceInstance::new("db", 80).with_id("a").with_address("db")).await.unwrap();
-    assert_eq!(member.catalog().names().collect::<Vec<_>>(), ["web"]);
     assert_eq!(member.catalog().endpoint_names().collect::<Vec<_>>(), ["db", "web"]);
     member.deregister("a").await.unwrap();
     assert_eq!(member.catalog().endpoints("web").len(), 1);
 
     drop(member);
     let mut changes = reader.catalog_changes();
-    with_deadline("the death", async { while changes.next().await.unwrap().names().count() > 0 {} }).await;
+    with_deadline("the death", async { while changes.next().await.unwrap().endpoint_names().count() > 0 {} })
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -171,11 +150,9 @@ async fn invalid_registrations_are_rejected_and_change_nothing() {
     let cluster = TestCluster::start(1).await.unwrap();
     let member = join(&cluster).await;
     let web = ServiceInstance::new("web", 80);
-    member.advertise("api", 81).await.unwrap();
     member.register(web.clone()).await.unwrap();
     let before = member.catalog();
-    std::assert_matches!(member.register(web.clone().with_id("api")).await, Err(Error::Usage(_)));
-    std::assert_matches!(member.advertise("web", 81).await, Err(Error::Usage(_)));
+    std::assert_matches!(member.register(ServiceInstance::new("Web", 81)).await, Err(Error::Usage(_)));
     std::assert_matches!(member.register(web.clone().with_weight(0)).await, Err(Error::Usage(_)));
     std::assert_matches!(
         member.register(web.clone().with_tag("x".repeat(9_000))).await,
@@ -184,30 +161,9 @@ async fn invalid_registrations_are_rejected_and_change_nothing() {
     std::assert_matches!(member.set_instance_health("api", Health::Healthy).await, Err(Error::Usage(_)));
     assert_eq!((member.deregister("none").await, member.register(web).await), (Ok(()), Ok(())));
     assert_eq!(member.catalog(), before);
-}
 
-#[tokio::test(flavor = "multi_thread")]
-async fn service_commits_while_another_one_keeps_changing() {
-    let cluster = TestCluster::start(3).await.unwrap();
-    let member = join(&cluster).await;
-    let churn = async {
-        for port in (1..=u16::MAX).cycle() {
-            member.advertise("api", port).now_or_never();
-            tokio::task::yield_now().await;
-        }
-    };
-    let changes = async {
-        for port in 80..85 {
-            member.advertise("web", port).await.unwrap();
-            assert_eq!(ports(&member.catalog()), [port]);
-        }
-        member.withdraw("web").await.unwrap();
-        assert_eq!(ports(&member.catalog()), [0; 0]);
-    };
-    tokio::select! {
-        () = churn => unreachable!(),
-        () = changes => {}
-    }
+    member.clone().leave().await;
+    assert_eq!(member.set_draining(true).await, Err(Error::Ended));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use coterie::{Instance, LocalMember};
+use coterie::LocalMember;
 use coterie_common::Timestamp;
 use coterie_common::base::clock::wall;
 use coterie_common::net::Failure;
@@ -43,9 +43,11 @@ impl Load {
     pub(super) fn start(member: &LocalMember) -> Result<Self, Failure> {
         let load = Load::default();
         let shared = load.clone();
-        let endpoint =
-            move |instance: Instance| Endpoint { address: instance.address(), load: shared.clone() };
-        let discover = member.discover(SERVICE, endpoint)?;
+        let endpoint = move |it: coterie::Endpoint| Endpoint {
+            address: SocketAddr::new(it.member.address.ip(), it.instance.port),
+            load: shared.clone(),
+        };
+        let discover = member.discover_endpoints(SERVICE, endpoint)?;
         let mut balancer =
             Balance::new(PendingRequestsDiscover::new(discover, CompleteOnResponse::default()));
         let mut ticks = interval(REQUEST_INTERVAL);

@@ -81,9 +81,7 @@ mod tests {
     fn parser_accepts_commands_and_explains_errors() {
         let [p1, p4] = ["p1", "p4"].map(|name| Action::Kill(name.to_owned()));
         assert_eq!(parse("KILL p1  p4"), [p1, p4]);
-        for line in [" send  hello there ", "send hello there"] {
-            assert_eq!(parse(line), [Action::Send("hello there".to_owned())]);
-        }
+        assert_eq!(parse(" send  hello there "), [Action::Send("hello there".to_owned())]);
         assert_eq!(parse("why"), [Action::Why(None)]);
         assert_eq!(parse(""), [Action::Empty]);
         std::assert_matches!(

@@ -74,7 +74,7 @@ fn change_wakes_none_of_a_thousand_other_queries() {
     let cluster = form(1);
     let at = port(&cluster, 0);
     let backend = Backend::start(&cluster, &[]);
-    block_on(backend.member.advertise("db", 9));
+    block_on(backend.member.register(coterie::ServiceInstance::new("db", 9)));
     let db = wait_for_items(at, "health/service/db", 1);
     let query = |number| match number % 2 {
         0 => begin(at, &format!("health/service/db?index={}", db.index())),
@@ -84,7 +84,7 @@ fn change_wakes_none_of_a_thousand_other_queries() {
     let web = begin(at, &format!("health/service/web?index={}", read(at, "health/service/web").index()));
     wait_for_queries(&cluster, 0, 1_001);
 
-    block_on(backend.member.set_healthy("web", false));
+    block_on(backend.member.set_instance_health("web", coterie::Health::Unhealthy));
     assert_eq!(finish(web).column("/Checks/1/Status"), ["critical"]);
     let _joined = Backend::start(&cluster, &[]);
     wait_for_items(at, "health/service/web", 2);

@@ -81,7 +81,7 @@ fn parameters_select_and_order_instances() {
     let at = port(&cluster, 0);
     let [_well, sick, draining] = [("a", "x"), ("b", "x"), ("c", "y")]
         .map(|(name, zone)| Backend::start(&cluster, &[("name", name), ("zone", zone)]));
-    block_on(sick.member.set_healthy("web", false));
+    block_on(sick.member.set_instance_health("web", coterie::Health::Unhealthy));
     block_on(draining.member.set_draining(true));
     let critical = read(at, "health/state/critical?consistent");
     assert_eq!(critical.column("/CheckID"), ["service:web", "_node_maintenance"]);

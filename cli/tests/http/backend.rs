@@ -1,4 +1,4 @@
-//! A library member that advertises a web server.
+//! A library member that registers a web server.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -33,7 +33,7 @@ impl Backend {
         });
         let join = coterie::join(format!("{}:0", cluster.ip)).seeds([cluster.socket(0).to_string()]);
         let member = block_on(tags.iter().fold(join, |join, (key, value)| join.tag(*key, *value)));
-        block_on(member.advertise("web", at.port()));
+        block_on(member.register(coterie::ServiceInstance::new("web", at.port())));
         Backend { member, at }
     }
 }

@@ -1,4 +1,4 @@
-//! Services in the HTTP API. Library members advertise them.
+//! Services in the HTTP API. Library members register them.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
@@ -34,8 +34,8 @@ fn seed_and_peer() -> (TestCluster, [SocketAddr; 2]) {
 fn seeds_and_peers_list_and_filter_instances() {
     let (cluster, nodes) = seed_and_peer();
     let [well, sick, draining] = ["a", "a", "b"].map(|zone| Backend::start(&cluster, &[("zone", zone)]));
-    block_on(well.member.advertise("admin", 9));
-    block_on(sick.member.set_healthy("web", false));
+    block_on(well.member.register(coterie::ServiceInstance::new("admin", 9)));
+    block_on(sick.member.set_instance_health("web", coterie::Health::Unhealthy));
     block_on(draining.member.set_draining(true));
     for at in nodes {
         wait_for_web(at, "draining=true", &[&draining]);
@@ -92,14 +92,14 @@ fn service_poll_ends_only_when_its_instances_change() {
     let backend = Backend::start(&cluster, &[]);
     let path = "/v1/services/web?available=true";
     for (round, at) in (1..).zip(nodes) {
-        block_on(backend.member.set_healthy("web", true));
+        block_on(backend.member.set_instance_health("web", coterie::Health::Healthy));
         wait_for_web(at, "available=true", &[&backend]);
         let (_, head, _) = get(at, path);
         let etag = head.lines().find_map(|line| line.strip_prefix("etag: ")).unwrap();
         let poll = |wait| format!("GET {path}&wait={wait} HTTP/1.1\r\nIf-None-Match: {etag}");
         let mut waiting = send(at, &format!("{}\r\nConnection: close", poll("50s")), "");
 
-        block_on(backend.member.advertise("other", round));
+        block_on(backend.member.register(coterie::ServiceInstance::new("other", round)));
         let other = || json(at, "/v1/services/other");
         wait_until("the other service", || {
             other()["instances"][0]["address"] == format!("{}:{round}", cluster.ip)
@@ -109,7 +109,7 @@ fn service_poll_ends_only_when_its_instances_change() {
         assert_eq!(get(at, &format!("{path}&epoch={epoch}&wait=10ms")).0, 304);
         assert_eq!(get(at, &format!("{path}&epoch={}&wait=50s", epoch - 1)).0, 200);
 
-        block_on(backend.member.set_healthy("web", false));
+        block_on(backend.member.set_instance_health("web", coterie::Health::Unhealthy));
         let mut response = String::new();
         waiting.read_to_string(&mut response).unwrap();
         assert!(response.starts_with("HTTP/1.1 200") && response.contains(r#""instances":[]"#), "{response}");
@@ -198,7 +198,7 @@ fn each_epoch_has_its_own_catalog_on_a_peer_that_lags() {
         events.filter_map(draining).collect::<Vec<_>>()
     };
     let mut committed = std::collections::BTreeMap::new();
-    block_on(member.advertise("web", 80));
+    block_on(member.register(coterie::ServiceInstance::new("web", 80)));
     for _ in 0..3 {
         cluster.pause(reader);
         for is_draining in [true, false, true, false] {

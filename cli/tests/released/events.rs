@@ -22,7 +22,7 @@ async fn change_members(cluster: &TestCluster) {
     let seed = cluster.address(0).to_string();
     let member = coterie::join(format!("{}:0", cluster.ip)).seeds([&seed]).tag("name", "a").await.unwrap();
     member.set_tags([("name", "b")]).await.unwrap();
-    member.advertise("web", 80).await.unwrap();
+    member.register(coterie::ServiceInstance::new("web", 80)).await.unwrap();
     let mut instance =
         coterie::ServiceInstance::new("api", 81).with_tag("canary").with_metadata("version", "2");
     (instance.health, instance.reason) = (coterie::Health::Degraded, Some("slow".to_owned()));

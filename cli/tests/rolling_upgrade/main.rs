@@ -214,7 +214,7 @@ impl Mixed {
         let views = self.views.clone();
         let health = self.has_services.then(|| Arc::clone(&self.health));
         if let Some(health) = &health {
-            self.runtime.block_on(member.advertise("api", 8_080)).unwrap();
+            self.runtime.block_on(member.register(coterie::ServiceInstance::new("api", 8_080))).unwrap();
             health.lock().unwrap().insert(member.address().to_string(), true);
         }
         self.runtime.spawn(async move {
@@ -226,7 +226,7 @@ impl Mixed {
                     let is_healthy =
                         *health.lock().unwrap().entry(address).and_modify(|it| *it = !*it).or_default();
                     // After a timeout, the member keeps sending the change.
-                    if member.set_healthy("api", is_healthy).await.is_ok() {
+                    if member.set_instance_health("api", is_healthy.into()).await.is_ok() {
                         written.fetch_add(1, Ordering::Relaxed);
                     }
                 } else if member.set_tags([("round", round.to_string())]).await.is_ok() {

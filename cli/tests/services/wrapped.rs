@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
-use coterie::{Instance, LocalMember};
+use coterie::LocalMember;
 use coterie_common::net::ports::free;
 use coterie_common::{Address, Endpoint, Health};
 use coterie_local_cluster::directory::seed_list_path;
@@ -59,8 +59,8 @@ impl Client {
         Client { member: runtime.block_on(join.into_future()).unwrap(), _runtime: runtime }
     }
 
-    fn wait_for(&self, description: &str, condition: impl Fn(&Instance) -> bool) {
-        wait_until(description, || self.member.catalog().instances("web").any(|it| condition(&it)));
+    fn wait_for(&self, description: &str, condition: impl Fn(&Endpoint) -> bool) {
+        wait_until(description, || self.member.catalog().endpoints("web").iter().any(&condition));
     }
 }
 
@@ -176,7 +176,7 @@ fn clean_exit_is_a_leave_and_any_other_is_a_death() {
     let client = Client::join(&cluster);
     for status in [0, 7, 137] {
         let mut peer = Peer::serve(&cluster, &SERVICE, "");
-        client.wait_for("a healthy instance", Instance::is_available);
+        client.wait_for("a healthy instance", Endpoint::is_available);
         let mark = cluster.mark();
         if status == 137 {
             send(peer.processes()[0], Signal::KILL);
@@ -187,7 +187,7 @@ fn clean_exit_is_a_leave_and_any_other_is_a_death() {
         assert!(peer.is_group_dead());
         assert_eq!(has_died(&mut cluster, mark), status != 0, "status {status}");
         assert_eq!(peer.read("stderr").contains(&format!("failed with status {status}")), status != 0);
-        wait_until("the instance to go", || client.member.catalog().instances("web").count() == 0);
+        wait_until("the instance to go", || client.member.catalog().endpoints("web").is_empty());
     }
 }
 
@@ -196,9 +196,9 @@ fn crash_is_known_before_a_lease_allows_the_death() {
     let cluster = form(&["--lease", "60s"]);
     let client = Client::join(&cluster);
     let mut peer = Peer::serve(&cluster, &SERVICE, "");
-    client.wait_for("a healthy instance", Instance::is_available);
+    client.wait_for("a healthy instance", Endpoint::is_available);
     peer.type_line("1");
-    client.wait_for("an unhealthy instance", |instance| !instance.is_healthy);
+    client.wait_for("an unhealthy instance", |it| it.instance.health == Health::Unhealthy);
 }
 
 #[test]
@@ -209,9 +209,9 @@ fn crash_makes_a_registered_instance_unhealthy_and_keeps_its_file() {
     let options = ["--http", &http.to_string(), "--registrations-file", file.to_str().unwrap()];
     let mut peer = Peer::serve(&cluster, &options, "");
     crate::registrations::register(http.socket(), "web", &serde_json::json!({"service": "web", "port": 80}));
-    client.wait_for("a healthy instance", Instance::is_available);
+    client.wait_for("a healthy instance", Endpoint::is_available);
     peer.type_line("1");
-    client.wait_for("an unhealthy instance", |instance| !instance.is_healthy);
+    client.wait_for("an unhealthy instance", |it| it.instance.health == Health::Unhealthy);
     peer.assert_exits_with(1);
     assert!(std::fs::read_to_string(file).unwrap().contains(r#""id": "web""#));
 }
@@ -247,10 +247,10 @@ fn service_is_unhealthy_until_its_port_accepts() {
     let service = format!("web:{}", socket.local_addr().unwrap().as_socket().unwrap().port());
     let _peer = Peer::serve(&cluster, &["--service", &service], "");
     client.wait_for("an instance", |_| true);
-    assert!(client.member.catalog().available("web").is_empty());
+    assert!(client.member.catalog().available_endpoints("web").is_empty());
     socket.listen(64).unwrap();
     let _listener = TcpListener::from(socket);
-    client.wait_for("a healthy instance", Instance::is_available);
+    client.wait_for("a healthy instance", Endpoint::is_available);
 }
 
 #[test]
@@ -260,10 +260,10 @@ fn stop_drains_before_it_signals_the_command() {
     let options = [&SERVICE[..], &["--drain-time", "10m", "--stop-timeout", "10m"]].concat();
     let traps = "for name in TERM INT HUP USR1; do trap \"echo got $name\" $name; done";
     let mut peer = Peer::serve(&cluster, &options, traps);
-    client.wait_for("a healthy instance", Instance::is_available);
+    client.wait_for("a healthy instance", Endpoint::is_available);
     let mark = cluster.mark();
     peer.signal(Signal::TERM);
-    client.wait_for("a draining instance", |instance| instance.is_draining);
+    client.wait_for("a draining instance", Endpoint::is_draining);
     peer.signal(Signal::TERM);
     for (signal, name) in [(Signal::HUP, "got HUP"), (Signal::USR1, "got USR1")] {
         peer.signal(signal);
@@ -445,7 +445,7 @@ fn wrapper_leaves_the_statuses_of_checks_to_their_tasks() {
     let check =
         ["--health-check", "cmd:echo pass >> checks", "--health-interval", "100ms", "--health-fall", "1"];
     let peer = Peer::serve(&cluster, &[&SERVICE[..2], &check, &["--health-timeout", "20s"]].concat(), "");
-    client.wait_for("a healthy instance", Instance::is_available);
+    client.wait_for("a healthy instance", Endpoint::is_available);
     let epoch = client.member.catalog().epoch;
     wait_until("ten checks", || peer.read("checks").lines().count() > 10);
     assert_eq!(client.member.catalog().epoch, epoch, "{}", peer.read("stderr"));

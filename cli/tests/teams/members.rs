@@ -63,8 +63,7 @@ fn own_tags(member: &LocalMember) -> String {
 
 /// Asserts that team b can use its own service and cannot use those of team a.
 async fn assert_confined(b: &LocalMember) {
-    with_deadline(b.advertise("b-api", 81)).await.unwrap();
-    assert_forbidden(b.advertise("web", 80).await, "does not allow service web; it allows b-*");
+    with_deadline(b.register(ServiceInstance::new("b-api", 81))).await.unwrap();
     let instance = ServiceInstance::new("web", 80).with_id("b-web");
     assert_forbidden(b.register(instance).await, "does not allow service web; it allows b-*");
     assert!(b.catalog().endpoints("web").iter().all(|endpoint| Some(endpoint.member) != b.id()));
@@ -84,7 +83,7 @@ async fn replay_the_trial(options: &[&str]) {
     let a = with_deadline(joiner(&cluster, &write_scoped_token(&cluster, "a", team_a))).await.unwrap();
     let token = write_scoped_token(&cluster, "b", team_b());
     let b = with_deadline(joiner(&cluster, &token).tag("zone", "1")).await.unwrap();
-    a.advertise("web", 80).await.unwrap();
+    a.register(ServiceInstance::new("web", 80)).await.unwrap();
     let own_leadership = with_deadline(b.election("b-cron").campaign()).await.unwrap();
     let mut own_group = with_deadline(b.shard_group("b-queue", 1).join()).await.unwrap();
     let own_shard = with_deadline(own_group.next()).await.unwrap();
@@ -121,8 +120,8 @@ async fn replay_the_trial(options: &[&str]) {
 
     // The refusals have not affected the member's other records.
     assert!(own_leadership.is_leader() && own_shard.is_owner());
-    b.set_healthy("b-api", false).await.unwrap();
-    assert!(b.catalog().available("b-api").is_empty());
+    b.set_instance_health("b-api", Health::Unhealthy).await.unwrap();
+    assert!(b.catalog().available_endpoints("b-api").is_empty());
     b.register(ServiceInstance::new("b-db", 5432)).await.unwrap();
     b.set_instance_health("b-db", Health::Degraded).await.unwrap();
     drop(own_shard);
@@ -135,7 +134,7 @@ async fn replay_the_trial(options: &[&str]) {
     while shards.len() < 4 {
         shards.push(with_deadline(queue.next()).await.unwrap());
     }
-    assert_eq!(Vec::from_iter(a.catalog().instances("web").map(|it| Some(it.member))), [a.id()]);
+    assert_eq!(Vec::from_iter(a.catalog().endpoints("web").iter().map(|it| Some(it.member))), [a.id()]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -155,11 +154,15 @@ async fn members_of_a_token_share_its_quotas() {
     let token = write_scoped_token(&cluster, "b", Scope { quotas, ..team_b() });
     let first = with_deadline(joiner(&cluster, &token)).await.unwrap();
     let second = with_deadline(joiner(&cluster, &token)).await.unwrap();
-    first.advertise("b-1", 80).await.unwrap();
+    first.register(ServiceInstance::new("b-1", 80)).await.unwrap();
     let leadership = with_deadline(first.election("b-1").campaign()).await.unwrap();
     let _candidacy = with_deadline(first.shard_group("b-1", 1).join()).await.unwrap();
     for member in [&first, &second] {
-        assert_over_quota(member.advertise("b-2", 80).await, "service b-2", Quota::Instances);
+        assert_over_quota(
+            member.register(ServiceInstance::new("b-2", 80)).await,
+            "instance b-2",
+            Quota::Instances,
+        );
         assert_over_quota(
             with_deadline(member.election("b-2").campaign()).await,
             "election b-2",
@@ -169,11 +172,11 @@ async fn members_of_a_token_share_its_quotas() {
         assert_over_quota(joined, "shard group b-2", Quota::ShardGroups);
     }
     assert!(leadership.is_leader());
-    first.set_healthy("b-1", false).await.unwrap();
+    first.set_instance_health("b-1", Health::Unhealthy).await.unwrap();
 
-    first.withdraw("b-1").await.unwrap();
+    first.deregister("b-1").await.unwrap();
     leadership.resign().await.unwrap();
-    second.advertise("b-2", 80).await.unwrap();
+    second.register(ServiceInstance::new("b-2", 80)).await.unwrap();
     assert!(with_deadline(second.election("b-2").campaign()).await.unwrap().is_leader());
 }
 
@@ -182,8 +185,8 @@ async fn rejoin_adopts_the_scope_of_the_renewed_token() {
     let cluster = TestCluster::form_secure_with(1, 0, &LONG_TIMEOUTS);
     let token = write_scoped_token(&cluster, "b", team_b());
     let member = with_deadline(joiner(&cluster, &token).tag("zone", "1")).await.unwrap();
-    member.advertise("b-api", 81).await.unwrap();
-    member.advertise("b-old", 82).await.unwrap();
+    member.register(ServiceInstance::new("b-api", 81)).await.unwrap();
+    member.register(ServiceInstance::new("b-old", 82)).await.unwrap();
     let renewed = Scope {
         services: vec!["b-api".into()],
         fixed_tags: [("team".to_owned(), "c".to_owned())].into(),
@@ -197,11 +200,11 @@ async fn rejoin_adopts_the_scope_of_the_renewed_token() {
     let (status, stderr) = run_in(&cluster, "revoke", &[&member.address().to_string()]);
     assert_eq!(status, Some(0), "{stderr}");
     assert!(became_true(|| member.id().is_some() && member.id() != former));
-    member.set_healthy("b-api", false).await.unwrap();
+    member.set_instance_health("b-api", Health::Unhealthy).await.unwrap();
     assert_eq!(own_tags(&member), "team=c");
-    assert_eq!(Vec::from_iter(member.catalog().names()), ["b-api"]);
+    assert_eq!(Vec::from_iter(member.catalog().endpoint_names()), ["b-api"]);
     assert_forbidden(
-        member.set_healthy("b-old", true).await,
+        member.set_instance_health("b-old", Health::Healthy).await,
         "does not allow service b-old; it allows b-api",
     );
     member.set_tags([("rack", "7")]).await.unwrap();

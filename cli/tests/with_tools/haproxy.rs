@@ -102,7 +102,7 @@ fn haproxy_template_serves_only_available_instances() {
     wait_for_servers(0);
     let [one, two, sick, draining] = [(); 4].map(|()| Backend::start(&cluster, &[]));
     wait_for_servers(4);
-    block_on(sick.member.set_healthy("web", false));
+    block_on(sick.member.set_instance_health("web", coterie::Health::Unhealthy));
     block_on(draining.member.set_draining(true));
     wait_for_servers(2);
 

@@ -130,7 +130,7 @@ fn prometheus_discovers_scrapes_and_drops_an_instance() {
         "{:?}",
         labels()
     );
-    block_on(kept.member.set_healthy("web", false));
+    block_on(kept.member.set_instance_health("web", coterie::Health::Unhealthy));
     // The backend's port keeps answering, so only discovery can remove the target.
     drop(dying);
     wait_until(

@@ -182,7 +182,7 @@ impl Template {
         };
         let member = |member: &Arc<Member>| {
             let address = member.id.address;
-            let advertisement = catalog.of(member.id);
+            let advertisement = catalog.advertisement_of(member.id);
             let services = advertisement.into_iter().flat_map(|own| &own.services).map(|(name, service)| {
                 (name.clone(), context! { port => service.port, healthy => service.is_healthy })
             });

@@ -88,7 +88,7 @@ fn services_of(advertisement: Option<&Advertisement>) -> (BTreeMap<String, Membe
 impl<'a> MemberJson<'a> {
     /// Describes `member` with its services and drain state, which the conversion from a `Member` omits.
     pub fn new(member: &'a Member, catalog: &Catalog) -> Self {
-        let (services, draining) = services_of(catalog.of(member.id));
+        let (services, draining) = services_of(catalog.advertisement_of(member.id));
         let instances = Some(instances_of(catalog, member.id));
         MemberJson { services: Some(services), draining: Some(draining), instances, ..member.into() }
     }
@@ -291,7 +291,7 @@ pub(crate) async fn member(
     }
     let incarnation = member.map(|member| member.id.incarnation.0);
     let tags = member.map_or_default(|member| member.tags.clone());
-    let (services, draining) = services_of(member.and_then(|member| catalog.of(member.id)));
+    let (services, draining) = services_of(member.and_then(|member| catalog.advertisement_of(member.id)));
     let instances = member.map_or_default(|member| instances_of(&catalog, member.id));
     let address = parsed.to_string();
     Ok(Json(AddressHistoryJson { address, incarnation, tags, services, draining, instances, ended }))

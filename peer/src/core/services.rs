@@ -62,7 +62,7 @@ impl Services {
         let mut theirs = Catalog::default();
         theirs.apply(whole, view);
         view.members().any(|member| {
-            theirs.of(member.id) != self.catalog.of(member.id)
+            theirs.advertisement_of(member.id) != self.catalog.advertisement_of(member.id)
                 || theirs.endpoints_of(member.id) != self.catalog.endpoints_of(member.id)
         })
     }

@@ -247,10 +247,12 @@ impl Program {
             }
             "id" => self.peer.incarnation().iter().map(|it| it.0.to_string()).collect(),
             "resets" => vec![self.resets.to_string()],
-            "services" => catalog.instances("web").map(|instance| short(instance.member)).collect(),
-            "available" => {
-                catalog.available("web").iter().map(|it| it.member.address.port().to_string()).collect()
-            }
+            "services" => catalog.endpoints("web").iter().map(|instance| short(instance.member)).collect(),
+            "available" => catalog
+                .available_endpoints("web")
+                .iter()
+                .map(|it| it.member.address.port().to_string())
+                .collect(),
             "active" => vec![if self.is_active { "yes" } else { "no" }.to_owned()],
             "leader" => {
                 let leaders = self.peer.known_leaders();
@@ -284,9 +286,7 @@ impl Program {
                 let owners = seeds.first_log().unwrap().group.owners.values();
                 owners.map(|(owner, _)| owner.member.address.port().to_string()).collect()
             }
-            "ports" => {
-                catalog.instances("web").map(|instance| instance.address().port().to_string()).collect()
-            }
+            "ports" => catalog.endpoints("web").iter().map(|it| it.instance.port.to_string()).collect(),
             "candidacy" => vec![if self.candidacy.1 { "joined" } else { "waiting" }.to_owned()],
             "declined" => seeds.first_log().unwrap().group.declined.iter().map(u32::to_string).collect(),
             "warned" => vec![if self.has_warned { "yes" } else { "no" }.to_owned()],

@@ -472,11 +472,12 @@ fn is_routine(effect: &Effect) -> bool {
 fn show_services(core: &Peer) -> String {
     let catalog = core.catalog().map_or("unknown".to_owned(), |catalog| {
         let members: BTreeSet<_> = catalog
-            .names()
-            .flat_map(|name| catalog.instances(name))
-            .map(|instance| instance.member)
+            .endpoint_names()
+            .flat_map(|name| catalog.endpoints(name))
+            .map(|endpoint| endpoint.member)
             .collect();
-        let members = members.into_iter().map(|id| format!(" & {id} {}", catalog.of(id).unwrap()));
+        let show = |id| Some(format!(" & {id} {}", catalog.advertisement_of(id)?));
+        let members = members.into_iter().filter_map(show);
         format!("{}{}", catalog.epoch, members.collect::<String>())
     });
     let refused = core.refused_services().into_iter().map(|(name, error)| format!("; {name} {error:?}"));

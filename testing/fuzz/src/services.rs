@@ -5,9 +5,9 @@ use std::sync::Arc;
 use coterie_common::state::record::{Record, RecordAnswer, RecordKind, RecordUpdate};
 use coterie_common::wire::message::{CompactChange, SessionMessage};
 use coterie_common::{
-    Advertisement, Catalog, CatalogUpdate, Certainty, Change, Epoch, Event, Instance, InstanceChanges,
-    Member, MemberId, MemberInstanceChanges, MemberInstances, RejectReason, Service, ServiceInstance,
-    ServiceUpdate, View,
+    Advertisement, Catalog, CatalogUpdate, Certainty, Change, Epoch, Event, InstanceChanges, Member,
+    MemberId, MemberInstanceChanges, MemberInstances, RejectReason, Service, ServiceInstance, ServiceUpdate,
+    View,
 };
 
 use crate::elections;
@@ -113,21 +113,12 @@ pub(crate) fn messages(stream: &mut Stream<'_>, view: &View, other: MemberId) ->
     }
 }
 
-/// Checks that the catalog's index matches its advertisements. Returns the members that have an instance.
+/// Checks that the catalog's index matches its members' endpoints. Returns the members that have an instance.
 pub(crate) fn check_catalog(catalog: &Catalog) -> Vec<MemberId> {
     let mut members = Vec::new();
     for name in catalog.endpoint_names() {
-        let available: Vec<_> = catalog.instances(name).filter(Instance::is_available).collect();
-        assert_eq!(catalog.available(name), available);
-        for instance in catalog.instances(name) {
-            let advertised = catalog.of(instance.member).and_then(|it| it.services.get(name));
-            assert_eq!(advertised, Some(&Service { port: instance.port, is_healthy: instance.is_healthy }));
-        }
         let endpoints = catalog.endpoints(name);
         assert!(catalog.available_endpoints(name).iter().eq(endpoints.iter().filter(|it| it.is_available())));
-        assert!(
-            catalog.instances(name).all(|instance| endpoints.iter().any(|it| it.member == instance.member))
-        );
         for endpoint in endpoints {
             assert!(catalog.endpoints_of(endpoint.member).contains(endpoint));
             members.push(endpoint.member);

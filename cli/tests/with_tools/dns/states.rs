@@ -64,7 +64,8 @@ fn classify(list: Option<String>, survivor: &str, ghost: &str) -> Shown {
 }
 
 fn library_catalog(member: &LocalMember) -> Shown {
-    let ports: Vec<_> = member.catalog().available("web").iter().map(|it| it.port).collect();
+    let ports: Vec<_> =
+        member.catalog().available_endpoints("web").iter().map(|it| it.instance.port).collect();
     classify(Some(format!("{ports:?}")), &SURVIVOR_PORT.to_string(), &GHOST_PORT.to_string())
 }
 

@@ -1,43 +1,14 @@
 //! A node's copy of all advertisements and registered instances, indexed by service.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use super::changes::{differing_instances, find_instance};
 use super::member_map::MemberMap;
 use super::{
-    Advertisement, CatalogUpdate, Endpoint, HealthReasons, MemberInstances, Service, ServiceInstance,
-    ServiceUpdate,
+    Advertisement, CatalogUpdate, Endpoint, HealthReasons, MemberInstances, ServiceInstance, ServiceUpdate,
 };
 use crate::{Change, Epoch, Event, MemberId, View};
-
-/// One member's instance of a service.
-///
-/// **Superseded** by [`Endpoint`], which can describe every instance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Instance {
-    /// The member that advertises the service.
-    pub member: MemberId,
-    /// The port at which the service listens.
-    pub port: u16,
-    /// Whether the member reports the service as healthy.
-    pub is_healthy: bool,
-    /// Whether the member is in maintenance mode.
-    pub is_draining: bool,
-}
-
-impl Instance {
-    /// Returns the member's IP address with the service's port.
-    pub fn address(&self) -> SocketAddr {
-        SocketAddr::new(self.member.address.ip(), self.port)
-    }
-
-    /// Returns whether the instance should get requests: it is healthy and not draining.
-    pub fn is_available(&self) -> bool {
-        self.is_healthy && !self.is_draining
-    }
-}
 
 /// The number of instances of one service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,9 +22,6 @@ pub struct Availability<'a> {
 }
 
 /// The services of all current members.
-///
-/// The methods that return an [`Endpoint`] list every instance. Those that return an [`Instance`] or an [`Advertisement`]
-/// list what these types can express: for each member and service, one port at the member's IP address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     /// The epoch of the view at which the catalog last changed, or 0 if no member has ever advertised anything. All
@@ -130,12 +98,6 @@ impl MemberServices {
     fn endpoints<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Endpoint> {
         self.endpoints.iter().filter(move |endpoint| endpoint.instance.service == service)
     }
-
-    fn instance(&self, member: MemberId, service: &str) -> Option<Instance> {
-        let Service { port, is_healthy } =
-            self.advertised.shown_service(member, &self.registered, service)?;
-        Some(Instance { member, port, is_healthy, is_draining: self.advertised.is_draining })
-    }
 }
 
 /// The members that have an endpoint of one service.
@@ -156,8 +118,6 @@ impl PartialEq for ServiceIndex {
 /// The instances of one service, ordered by member and then by ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Instances {
-    all: Vec<Instance>,
-    available: Vec<Instance>,
     endpoints: Vec<Endpoint>,
     available_endpoints: Vec<Endpoint>,
 }
@@ -165,24 +125,16 @@ struct Instances {
 impl Instances {
     /// Replaces the entries of `member`.
     fn replace(&mut self, member: MemberId, service: &str, new: &MemberServices) {
-        let instance = new.instance(member, service);
-        splice(&mut self.all, member, |it| it.member, instance);
-        splice(&mut self.available, member, |it| it.member, instance.filter(Instance::is_available));
-        splice(&mut self.endpoints, member, |it| it.member, new.endpoints(service).cloned());
+        splice(&mut self.endpoints, member, new.endpoints(service).cloned());
         let available = new.endpoints(service).filter(|it| it.is_available()).cloned();
-        splice(&mut self.available_endpoints, member, |it| it.member, available);
+        splice(&mut self.available_endpoints, member, available);
     }
 }
 
-/// Replaces the items of `member` in a list that is ordered by member.
-fn splice<T>(
-    list: &mut Vec<T>,
-    member: MemberId,
-    member_of: fn(&T) -> MemberId,
-    new: impl IntoIterator<Item = T>,
-) {
-    let start = list.partition_point(|item| member_of(item) < member);
-    let end = list.partition_point(|item| member_of(item) <= member);
+/// Replaces the endpoints of `member` in a list that is ordered by member.
+fn splice(list: &mut Vec<Endpoint>, member: MemberId, new: impl Iterator<Item = Endpoint>) {
+    let start = list.partition_point(|it| it.member < member);
+    let end = list.partition_point(|it| it.member <= member);
     list.splice(start..end, new);
 }
 
@@ -198,14 +150,6 @@ impl Catalog {
             }
             instances
         }))
-    }
-
-    /// Returns the names of the services that have an [instance](Self::instances), in alphabetical order.
-    ///
-    /// **Superseded** by [`endpoint_names`](Self::endpoint_names), which also lists the services that run only at other
-    /// addresses.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.endpoint_names().filter(|name| self.instances(name).next().is_some())
     }
 
     /// Returns the names of the services that have an endpoint, in alphabetical order.
@@ -241,23 +185,6 @@ impl Catalog {
         }
     }
 
-    /// Returns one instance of `service` per member, whatever its health, ordered by member.
-    ///
-    /// **Superseded** by [`endpoints`](Self::endpoints), which also lists a member's further instances and those at
-    /// other addresses.
-    pub fn instances(&self, service: &str) -> impl Iterator<Item = Instance> + use<'_> {
-        self.listed(service).into_iter().flat_map(|instances| instances.all.iter().copied())
-    }
-
-    /// Returns those [`instances`](Self::instances) of `service` that are healthy and not draining, ordered by member. The
-    /// call reads an index, and does not scan the instances.
-    ///
-    /// **Superseded** by [`available_endpoints`](Self::available_endpoints), which also lists a member's further
-    /// instances and those at other addresses.
-    pub fn available(&self, service: &str) -> &[Instance] {
-        self.listed(service).map_or(&[], |instances| &instances.available)
-    }
-
     /// Counts the instances of each service. Services without an available instance come first, and fully available
     /// ones last. `lost` names further services to list, which may have no instance.
     #[doc(hidden)]
@@ -274,11 +201,10 @@ impl Catalog {
         counts
     }
 
-    /// Returns the advertisement of `member`, or `None` if it has no [instance](Self::instances) and is not draining.
-    ///
-    /// **Superseded** by [`endpoints_of`](Self::endpoints_of), which also lists the member's further instances and
-    /// those at other addresses.
-    pub fn of(&self, member: MemberId) -> Option<&Advertisement> {
+    /// Returns the drain of `member` and one port for each service at its address, unless it has neither. The HTTP API and
+    /// templates show these as a member's `draining` and `services`.
+    #[doc(hidden)]
+    pub fn advertisement_of(&self, member: MemberId) -> Option<&Advertisement> {
         self.members.get(member).map(|services| services.advertisement(member)).filter(|it| !it.is_empty())
     }
 
@@ -336,9 +262,7 @@ impl Catalog {
         }
         let new = MemberServices::new(member, advertised, registered, sequence);
         for name in old.differing_services(&new) {
-            if old.endpoints(name).eq(new.endpoints(name))
-                && old.instance(member, name) == new.instance(member, name)
-            {
+            if old.endpoints(name).eq(new.endpoints(name)) {
                 continue;
             }
             let index = Arc::make_mut(self.services.entry(name.into()).or_default());
@@ -421,7 +345,7 @@ impl Catalog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Address, Incarnation};
+    use crate::{Address, Incarnation, Service};
 
     fn member(port: u16) -> MemberId {
         MemberId { address: Address::new([127, 0, 0, 1].into(), port), incarnation: Incarnation(1) }
@@ -439,11 +363,12 @@ mod tests {
         {
             catalog.set(member(port), Some(state));
         }
-        let available =
-            |catalog: &Catalog| catalog.available("web").iter().map(|it| it.member).collect::<Vec<_>>();
+        let available = |catalog: &Catalog| {
+            catalog.available_endpoints("web").iter().map(|it| it.member).collect::<Vec<_>>()
+        };
         assert_eq!(available(&catalog), [member(1), member(4)]);
-        assert_eq!(catalog.instances("web").count(), 4);
-        assert_eq!(catalog.available("web")[0].address(), "127.0.0.1:80".parse().unwrap());
+        assert_eq!(catalog.endpoints("web").len(), 4);
+        assert_eq!(catalog.available_endpoints("web")[0].authority(), "127.0.0.1:80");
 
         let earlier = catalog.clone();
         catalog.set(member(1), Some(web(false, false)));

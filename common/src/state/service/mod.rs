@@ -21,7 +21,7 @@ use crate::base::limits::{HEALTH_REASON_BYTES_MAX, SERVICE_NAME_BYTES_MAX, SERVI
 use crate::base::short_line::is_short_line;
 use crate::{Epoch, EventLine, MemberId, RejectReason, Rejection};
 
-pub use catalog::{Availability, Catalog, Instance};
+pub use catalog::{Availability, Catalog};
 pub use changes::{
     InstanceChanges, MemberInstanceChanges, differing_ids, differing_instances, find_instance,
 };

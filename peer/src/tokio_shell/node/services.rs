@@ -221,21 +221,8 @@ impl Services {
     /// Returns the reason if the seeds reject the advertisement or the peer stops. After a rejection, the peer retries
     /// when the cluster is upgraded, and otherwise once a minute.
     pub async fn committed(&self) -> Result<(), ServiceError> {
-        self.advertisement_decided(None).await
-    }
-
-    /// Waits as [`committed`](Self::committed) does.
-    ///
-    /// # Errors
-    ///
-    /// Also returns the reason if the token's scope or quota does not allow the service `name`.
-    pub async fn service_committed(&self, name: &str) -> Result<(), ServiceError> {
-        self.advertisement_decided(Some(name)).await
-    }
-
-    async fn advertisement_decided(&self, service: Option<&str>) -> Result<(), ServiceError> {
         let revision = self.desired.borrow().advertisement_revision.number;
-        self.wait_for_result(|it| it.advertisement.of(revision, service)).await
+        self.wait_for_result(|it| it.advertisement.of(revision, None)).await
     }
 
     /// Waits without a time limit until the seeds have decided about the desired instances, or later ones. If `id` is not

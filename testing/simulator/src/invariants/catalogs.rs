@@ -41,7 +41,10 @@ fn has_logged_advertisements(core: &Peer, truth: &Truth) -> bool {
     let (view, held) = (core.view(), core.catalog());
     let logged = truth.catalog_at(view.epoch);
     truth.has_view(view)
-        && view.members().all(|it| held.and_then(|all| all.of(it.id)) == logged.and_then(|all| all.of(it.id)))
+        && view.members().all(|it| {
+            held.and_then(|all| all.advertisement_of(it.id))
+                == logged.and_then(|all| all.advertisement_of(it.id))
+        })
 }
 
 impl Catalogs {

@@ -361,7 +361,7 @@ impl Advertisement {
     }
 
     /// Returns the service `name` of [`with_instances`](Self::with_instances).
-    pub(super) fn shown_service(
+    fn shown_service(
         &self,
         member: MemberId,
         instances: &[Arc<ServiceInstance>],

@@ -99,7 +99,7 @@ fn older_client_gets_the_same_instance_of_a_marked_member() {
     let (whole, mut catalog) = (cluster.registry.whole_catalog().unwrap(), Catalog::default());
     catalog.merge(&whole, |_| true);
     let older = cluster.registry.catalog_for_older_clients(&whole);
-    assert_eq!(Some(&older.members[0].advertisement), catalog.of(member));
+    assert_eq!(Some(&older.members[0].advertisement), catalog.advertisement_of(member));
 }
 
 /// The member sees its instances as unhealthy, so its changes omit one that has really become unhealthy.
