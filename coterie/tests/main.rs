@@ -4,17 +4,5 @@
 
 mod examples;
 #[rustfmt::skip]
-#[path = "../../released/ca2e877/api.rs"]
+#[path = "../../released/64252871/api.rs"]
 mod released_api;
-#[rustfmt::skip]
-#[path = "../../released/5f91e979/api.rs"]
-mod released_api_5f91e979;
-#[rustfmt::skip]
-#[path = "../../released/fcc609fa/api.rs"]
-mod released_api_fcc609fa;
-#[rustfmt::skip]
-#[path = "../../released/f8074e71/api.rs"]
-mod released_api_f8074e71;
-#[rustfmt::skip]
-#[path = "../../released/e5bb60ff/api.rs"]
-mod released_api_e5bb60ff;

@@ -79,20 +79,20 @@ fn released_output_of_services_and_elections_is_produced() {
     }
     // The template fails for a member without the service, so this member joins last.
     add_lead_variables(&mut observed, &cluster);
-    observed.assert_covers("5f91e979/output.txt", "");
+    observed.assert_covers("output.txt", "");
 }
 
 #[test]
 fn released_template_of_instances_is_rendered() {
     let directory = tempfile::tempdir().unwrap();
     let rendered = directory.path().join("rendered");
-    let template = manifest::path("fcc609fa/instances.j2");
+    let template = manifest::record("instances.j2");
     let template = format!("--template={}:{}", template.display(), rendered.display());
     let services =
         "--service=web:81,id=a,tag=canary,meta.version=2,weight=5,web:none,id=b,address=web.invalid";
     let tags = ["--tag=ports=80,443", "--literal-tag=query=a=1,b=2"];
     let cluster = TestCluster::form_with_long_timeouts(1, 1, &[&template, services, tags[0], tags[1]]);
-    let expected = manifest::lines("fcc609fa/instances.txt").join("\n");
+    let expected = manifest::lines("instances.txt").join("\n");
     let expected =
         expected.replace("$PEER", &cluster.address(1).to_string()).replace("$IP", &cluster.ip.to_string());
     let read = || std::fs::read_to_string(&rendered).unwrap_or_default().trim().to_lowercase();

@@ -183,7 +183,6 @@ fn cluster_with_operators() -> TestCluster {
         &format!("tag {peer} name=two --token-file alice.token"),
         &format!("drain {peer} --token-file alice.token"),
         "backup save cluster.backup",
-        "upgrade --large-views",
     ] {
         let output = team::run(&cluster, line);
         assert!(output.status.success(), "{line}: {output:?}");

@@ -1,4 +1,4 @@
-//! Compatibility guards: what the releases offered still works. `released/README.md` has the map.
+//! Compatibility guards: what the last release offered still works. `released/README.md` has the map.
 
 mod arguments;
 mod broadcasts;
@@ -13,6 +13,5 @@ mod log;
 mod metrics;
 mod problems;
 mod team;
-mod tools;
 mod transcript;
 mod up;

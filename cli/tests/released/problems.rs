@@ -146,8 +146,7 @@ fn add_seed_warnings(observed: &mut Observed) {
     add_problems(observed, &cluster, 0, &["seed_warning"]);
     add_warnings(observed, &cluster, "is failing");
     add_doctor(observed, cluster.path(), &[], "with a seed's failing hook");
-    let [certificate, key] =
-        ["certificate", "key"].map(|it| manifest::path(&format!("e5bb60ff/expired-{it}.pem")));
+    let [certificate, key] = ["certificate", "key"].map(|it| manifest::record(&format!("expired-{it}.pem")));
     let [certificate, key] = [&certificate, &key].map(|path| path.to_str().unwrap());
     cluster.restart_seed(&["--http=0", "--http-cert", certificate, "--http-key", key]);
     add_warnings(observed, &cluster, "needs renewal");

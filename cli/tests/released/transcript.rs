@@ -45,19 +45,6 @@ fn matches_pattern(actual: &Value, pattern: &Value) -> bool {
     }
 }
 
-/// A corrected result: up to 0.5.0, a service had its instances with a host name or without a port in `other_instances`.
-/// The recorded services have one member, so the single list is ordered by ID.
-fn merge_instance_lists(pattern: &mut Value) {
-    if let Some(services) = pattern.get_mut("services").and_then(Value::as_array_mut) {
-        services.iter_mut().for_each(merge_instance_lists);
-    }
-    if let Some(Value::Array(others)) = pattern.as_object_mut().and_then(|it| it.remove("other_instances")) {
-        let instances = pattern["instances"].as_array_mut().unwrap();
-        instances.extend(others);
-        instances.sort_by(|a, b| a["id"].as_str().cmp(&b["id"].as_str()));
-    }
-}
-
 /// Sends a request to `recipient`, or runs a command. Returns the status with the content type, and the body.
 fn perform(cluster: &TestCluster, recipient: &str, request: &str) -> (String, Value) {
     let parse = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| text.split('\n').next().into());
@@ -91,24 +78,10 @@ fn replay(cluster: &TestCluster, file: &str) {
         .replace("$IP", &cluster.ip.to_string())
         .replace("$TARGET", &http_address(cluster, SEED).to_string());
     assert!(!text.is_empty(), "{file} has no step");
-    let mut is_after_capitals = false;
     for step in text.lines().collect::<Vec<_>>().chunks(2) {
         let [mode, recipients, request] = three_parts(step[0]);
-        // A corrected result: 0.3.0 rejected this drain, which a reboot needs.
-        let is_now_allowed = request.ends_with("/v1/drain?persist=true&resign=true");
-        let [status, kind, pattern] = three_parts(if is_now_allowed { r#"204 - """# } else { step[1] });
-        // A corrected result: 0.2.0 returned this registration in lower case, and Consul returns it as written.
-        let pattern =
-            if is_after_capitals { pattern.replace(r#""web""#, r#""WEB""#) } else { pattern.to_owned() };
-        // A corrected result: 0.4.0 found no instance for the ID that Consul gives a numbered check.
-        let pattern = if request.ends_with("CheckID==%22service:web:1%22") {
-            r#"[{"Service":{"ID":"web"}}]"#.to_owned()
-        } else {
-            pattern
-        };
-        is_after_capitals = request.contains(r#""name":"WEB""#);
-        let mut pattern: Value = serde_json::from_str(&pattern).unwrap();
-        merge_instance_lists(&mut pattern);
+        let [status, kind, pattern] = three_parts(step[1]);
+        let pattern: Value = serde_json::from_str(pattern).unwrap();
         for recipient in recipients.split(',') {
             let mut found = String::new();
             let mut is_as_released = || {
@@ -124,27 +97,27 @@ fn replay(cluster: &TestCluster, file: &str) {
 
 #[test]
 fn released_requests_keep_their_answers() {
-    replay(&team::start(), "fcc609fa/requests.txt");
-    replay(&team::start_with_files(), "f8074e71/requests.txt");
-    replay(&team::start_for_operators(), "e5bb60ff/requests.txt");
+    replay(&team::start(), "requests.txt");
+    replay(&team::start_with_files(), "requests-files.txt");
+    replay(&team::start_for_operators(), "requests-operators.txt");
 }
 
 #[test]
 fn released_consul_requests_keep_their_answers() {
-    replay(&team::start(), "fcc609fa/consul.txt");
-    replay(&team::start_with_files(), "f8074e71/consul.txt");
-    replay(&team::start_for_operators(), "e5bb60ff/consul.txt");
+    replay(&team::start(), "consul.txt");
+    replay(&team::start_with_files(), "consul-files.txt");
+    replay(&team::start_for_operators(), "consul-operators.txt");
 }
 
 #[test]
 fn released_service_files_define_the_same_instances() {
     let cluster = team::start_with_files();
     for name in ["services/shop.hcl", "services/db.json"] {
-        let text = std::fs::read_to_string(manifest::path("f8074e71").join(name)).unwrap();
+        let text = std::fs::read_to_string(manifest::record(name)).unwrap();
         let text = text.replace("$TARGET", &http_address(&cluster, SEED).to_string());
         std::fs::write(cluster.path().join(name), text).unwrap();
     }
-    replay(&cluster, "f8074e71/service-files.txt");
+    replay(&cluster, "service-files.txt");
     #[cfg(feature = "dns")]
     super::dns::assert_answers(&cluster, "dns-files.txt");
 }

@@ -34,7 +34,7 @@ fn released_command_output_is_produced() {
 
     // The seed can detect a death by itself, and that evidence has no jurors. Repeat until a jury reports one.
     let victim = nodes[4]["address"].as_str().unwrap();
-    // In a secure cluster a write needs the token. The release accepted any request from the loopback, which was wrong.
+    // In a secure cluster a write needs the token.
     let token = std::fs::read_to_string(directory.path().join("http.token")).unwrap();
     let head = format!("POST /v1/orders HTTP/1.1\r\nAuthorization: Bearer {}", token.trim());
     let order = |text: &str| http_request(seed, &head, text).0;
@@ -51,5 +51,5 @@ fn released_command_output_is_produced() {
     });
     observed.add(format!("POST /v1/orders {}", order("kill p9")));
     stop_up(up);
-    observed.assert_covers("ca2e877/output.txt", "");
+    observed.assert_covers("output-up.txt", "");
 }

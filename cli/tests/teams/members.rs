@@ -160,7 +160,7 @@ async fn members_of_a_token_share_its_quotas() {
     for member in [&first, &second] {
         assert_over_quota(
             member.register(ServiceInstance::new("b-2", 80)).await,
-            "instance b-2",
+            "an instance of service b-2",
             Quota::Instances,
         );
         assert_over_quota(

@@ -40,9 +40,9 @@ fn every_command_and_route_works_with_python_members() {
     let mut command = python(&Path::new(ROOT).join("clients/python"), &member);
     fixture.add_member(command.args(["python", "8003", "reports"]), member);
 
-    // The client of ca2e877 is a JSON member.
+    // This client shares no code with the nodes, not even TLS.
     let client = tempfile::tempdir().unwrap();
-    let archive = format!("{ROOT}/released/ca2e877/python-client.tar.gz");
+    let archive = format!("{ROOT}/released/independent-json-client.tar.gz");
     assert!(Command::new("tar").args(["-xzf", &archive]).current_dir(&client).status().unwrap().success());
     let member = fixture.new_member(Protocol::Json, None);
     fixture.add_member(&mut python(client.path(), &member), member);

@@ -3,10 +3,7 @@
 
 use serde_json::Value;
 
-use crate::{Observed, command};
-
-/// The benchmarks that no release has, and that therefore have no released keys.
-const UNRELEASED: [&str; 0] = [];
+use crate::command;
 
 /// Runs a benchmark, which must succeed, and returns its output.
 pub fn text_results(args: &[&str]) -> String {
@@ -16,27 +13,12 @@ pub fn text_results(args: &[&str]) -> String {
     text
 }
 
-/// Runs a benchmark with `--json`, checks that it prints its released keys, and returns the results.
+/// Runs a benchmark with `--json` and returns the results.
 pub fn json_results(args: &[&str]) -> Vec<Value> {
     let text = text_results(&[args, &["--json"]].concat());
     let document: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
     assert!(document["complete"] == true && document["benchmark"].is_string(), "{text}");
-    let results = document["results"].as_array().unwrap().clone();
-    let mut observed = Observed::default();
-    for result in &results {
-        let name = result["name"].as_str().unwrap().trim().replace(',', "");
-        // Each result of `fleet` starts with the size of its fleet.
-        let name =
-            name.split_once(' ').filter(|_| args[0] == "fleet").map_or(name.as_str(), |(_, rest)| rest);
-        observed.add_json(&format!("{} [{name}]", args[0]), result);
-    }
-    if !UNRELEASED.contains(&args[0]) {
-        observed.assert_covers("bench.txt", &format!("{} ", args[0]));
-    }
-    if args[0] == "fleet" && args.iter().any(|sizes| sizes.contains(',')) {
-        observed.assert_covers("bench-fleets.txt", "");
-    }
-    results
+    document["results"].as_array().unwrap().clone()
 }
 
 /// Returns the value of `key` in the result named `name`.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The releases whose lists apply together. Each lists what it added to the one before.
+/// The releases that have recorded stores in the present layout, from the oldest to the last.
 pub const RELEASES: [&str; 6] = ["ca2e877", "5f91e979", "fcc609fa", "f8074e71", "e5bb60ff", "64252871"];
 
 /// Returns the path of a file in `released`.
@@ -14,16 +14,14 @@ pub fn path(file: &str) -> PathBuf {
     directory.unwrap_or_else(|| panic!("the directory `released` is missing")).join(file)
 }
 
-/// Returns the lines of a list, without comments.
-///
-/// A name such as `log.txt` stands for that list of every release, and `ca2e877/log.txt` for one release's.
+/// Returns the path of a file in the record of the last release's interfaces.
+pub fn record(file: &str) -> PathBuf {
+    path(RELEASES[RELEASES.len() - 1]).join(file)
+}
+
+/// Returns the lines of one of that record's lists, without comments.
 pub fn lines(file: &str) -> Vec<String> {
-    let mut paths = vec![path(file)];
-    if !file.contains('/') {
-        paths = RELEASES.iter().map(|release| path(release).join(file)).filter(|it| it.exists()).collect();
-    }
-    let read = |path| std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{file}: {error}"));
-    let text = paths.iter().map(read).collect::<Vec<_>>().join("\n");
+    let text = std::fs::read_to_string(record(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
     text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect()
 }
 
@@ -57,28 +55,14 @@ pub fn assert_produced(file: &str, prefix: &str, observed: &BTreeSet<String>) {
     );
 }
 
-/// Checks that `program` accepts every released command line that starts with the words `name`.
+/// Checks that `program` accepts every released command line that starts with the words `name`, without running it.
 pub fn assert_accepts_released_arguments(program: &str, name: &str) {
     for line in entries("commands.txt", &format!("{name} ")) {
-        assert_accepts(program, &words(&line[name.len()..]));
+        let arguments: Vec<&str> = line[name.len()..].split_whitespace().collect();
+        // The parser rejects an unknown flag or a bad value before it reaches `--help`.
+        let options = arguments.iter().take_while(|argument| **argument != "--");
+        let output = Command::new(program).args(options).arg("--help").output();
+        let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     }
-}
-
-/// Checks that `program` accepts `arguments`, without running the command.
-pub fn assert_accepts(program: &str, arguments: &[String]) {
-    // The parser rejects an unknown flag or a bad value before it reaches `--help`.
-    let options = arguments.iter().take_while(|argument| *argument != "--");
-    let output = Command::new(program).args(options).arg("--help").output();
-    let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-}
-
-/// Returns the argument lists that b7a2f8a accepted after `coterie` and `command`.
-pub fn b7a2f8a_arguments(command: &str) -> Vec<Vec<String>> {
-    let prefix = format!("coterie {command}");
-    entries("b7a2f8a/commands.txt", &prefix).iter().map(|line| words(&line[prefix.len()..])).collect()
-}
-
-fn words(text: &str) -> Vec<String> {
-    text.split_whitespace().map(str::to_owned).collect()
 }

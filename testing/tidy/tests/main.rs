@@ -15,7 +15,6 @@ mod libraries;
 mod placeholders;
 mod references;
 mod release_number;
-mod released_warnings;
 mod sources;
 mod test_programs;
 

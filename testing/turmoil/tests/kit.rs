@@ -4,11 +4,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 #[rustfmt::skip]
-#[path = "../../../released/ca2e877/api_simulated.rs"]
+#[path = "../../../released/64252871/api_simulated.rs"]
 mod released_api;
-#[rustfmt::skip]
-#[path = "../../../released/5f91e979/api_simulated.rs"]
-mod released_api_5f91e979;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

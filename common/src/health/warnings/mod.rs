@@ -508,7 +508,7 @@ mod tests {
 
     #[test]
     fn released_keys_are_declared_once() {
-        for key in include_str!("keys-0.4.0.txt").lines() {
+        for key in coterie_test_support::manifest::entries("warnings.txt", "") {
             assert_eq!(ALL.iter().filter(|kind| kind.key == key).count(), 1, "{key}");
         }
     }
