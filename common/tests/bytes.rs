@@ -1,7 +1,7 @@
 //! The bytes of every message in binary protocol 5, which ca2e877 released.
 //!
 //! Nodes of two releases talk to each other during an upgrade, so `bytes/messages.txt` is never rewritten. Neither is
-//! `released/5f91e979/messages.txt`, which has versions 2 to 4. Later versions have their own files in `bytes`.
+//! `testing/released/5f91e979/messages.txt`, which has versions 2 to 4. Later versions have their own files in `bytes`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -490,7 +490,7 @@ fn fourth_version() -> Vec<Message> {
 
 /// Pairs the messages of a version with the bytes that 5f91e979 released.
 fn with_released_bytes(version: Version, messages: Vec<Message>) -> Vec<(Message, &'static str)> {
-    let lines = include_str!("../../released/5f91e979/messages.txt")
+    let lines = include_str!("../../testing/released/5f91e979/messages.txt")
         .lines()
         .chain(include_str!("bytes/messages-5.txt").lines());
     let of_version = lines.filter(|line| line.starts_with(&format!("{version} ")));

@@ -4,5 +4,5 @@
 
 mod examples;
 #[rustfmt::skip]
-#[path = "../../released/64252871/api.rs"]
+#[path = "../../testing/released/64252871/api.rs"]
 mod released_api;

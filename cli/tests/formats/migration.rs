@@ -45,7 +45,7 @@ fn move_seeds<K: Key + 'static>(write: &WriteTransaction, table: &str, addresses
 
 /// Unpacks the archive for seeds at `addresses`. Returns the bytes of the old logs in hexadecimal.
 fn unpack(directory: &Path, addresses: &[Address]) -> String {
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../released/b7a2f8a/stores/snapshot.tar.gz");
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/released/b7a2f8a/stores/snapshot.tar.gz");
     assert!(Command::new("tar").args(["-xzf", archive]).current_dir(directory).status().unwrap().success());
     let list: String = addresses.iter().map(|seed| format!("{},{}\n", seed.ip(), seed.port())).collect();
     std::fs::write(directory.join("config.csv"), list).unwrap();

@@ -1,4 +1,4 @@
-//! Compatibility guards: the stores, files and frames of the releases keep their meaning. See `released/README.md`.
+//! Compatibility guards: the stores, files and frames of the releases keep their meaning. See `testing/released/README.md`.
 
 mod archive;
 mod migration;

@@ -1,4 +1,4 @@
-//! Compatibility guards: what the last release offered still works. `released/README.md` has the map.
+//! Compatibility guards: what the last release offered still works. `testing/released/README.md` has the map.
 
 mod arguments;
 mod broadcasts;

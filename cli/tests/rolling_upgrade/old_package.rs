@@ -111,7 +111,7 @@ impl Upgrade {
         }
         let old_package = cluster.path().join("python");
         fs::create_dir(&old_package).unwrap();
-        let archive = format!("{ROOT}/released/{}/python-client.tar.gz", R64252871.commit);
+        let archive = format!("{ROOT}/testing/released/{}/python-client.tar.gz", R64252871.commit);
         assert!(
             Command::new("tar")
                 .args(["-xzf", &archive])

@@ -42,7 +42,7 @@ fn every_command_and_route_works_with_python_members() {
 
     // This client shares no code with the nodes, not even TLS.
     let client = tempfile::tempdir().unwrap();
-    let archive = format!("{ROOT}/released/independent-json-client.tar.gz");
+    let archive = format!("{ROOT}/testing/released/independent-json-client.tar.gz");
     assert!(Command::new("tar").args(["-xzf", &archive]).current_dir(&client).status().unwrap().success());
     let member = fixture.new_member(Protocol::Json, None);
     fixture.add_member(&mut python(client.path(), &member), member);

@@ -28,7 +28,7 @@ class ReleasedTest(unittest.TestCase):
                 seed_list = Path(nodes.directory.name) / "python-seeds.txt"
                 seed_list.write_text("\n".join(nodes.seeds))
                 token = [Path(nodes.directory.name) / "join.token"] if is_secure else []
-                program = ROOT / "released/64252871/python_program.py"
+                program = ROOT / "testing/released/64252871/python_program.py"
                 result = subprocess.run(
                     [sys.executable, program, seed_list, *token],
                     env={**os.environ, "PYTHONPATH": str(client)},
@@ -53,7 +53,7 @@ class ReleasedTest(unittest.TestCase):
         watcher = coterie.join(seeds=nodes.seeds, token=nodes.token, timeout=DEADLINE_SECONDS)
         with watcher, tempfile.TemporaryDirectory() as client:
             changes = watcher.changes()
-            shutil.unpack_archive(ROOT / "released/independent-json-client.tar.gz", client)
+            shutil.unpack_archive(ROOT / "testing/released/independent-json-client.tar.gz", client)
             command = [sys.executable, "-c", program, token, *nodes.seeds]
             output = subprocess.check_output(command, cwd=client, text=True, timeout=DEADLINE_SECONDS)
             joined = first(changes, what="joined")

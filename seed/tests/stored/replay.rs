@@ -1,6 +1,6 @@
 //! An old log means what it meant to the release that wrote it.
 //!
-//! The logs in `released/64252871/stores/logs.tar.gz` reach each rule that depends on the cluster version. The first line
+//! The logs in `testing/released/64252871/stores/logs.tar.gz` reach each rule that depends on the cluster version. The first line
 //! of a log is a snapshot. Each other line has the next entry, and the SHA-256 hash of the whole registry if an upgrade to
 //! version 8 follows that entry. All three are in hexadecimal.
 

@@ -1,4 +1,4 @@
-//! Reads the lists in `released`.
+//! Reads the lists in `testing/released`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -7,11 +7,9 @@ use std::process::Command;
 /// The releases that have recorded stores in the present layout, from the oldest to the last.
 pub const RELEASES: [&str; 6] = ["ca2e877", "5f91e979", "fcc609fa", "f8074e71", "e5bb60ff", "64252871"];
 
-/// Returns the path of a file in `released`.
+/// Returns the path of a file in `testing/released`.
 pub fn path(file: &str) -> PathBuf {
-    let mut candidates = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|it| it.join("released"));
-    let directory = candidates.find(|directory| directory.join("SHA256SUMS").exists());
-    directory.unwrap_or_else(|| panic!("the directory `released` is missing")).join(file)
+    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("released").join(file)
 }
 
 /// Returns the path of a file in the record of the last release's interfaces.

@@ -1,4 +1,4 @@
-//! Collects what the running product produces, in the notation of the compatibility lists in `released/`.
+//! Collects what the running product produces, in the notation of the compatibility lists in `testing/released/`.
 
 use std::collections::BTreeSet;
 

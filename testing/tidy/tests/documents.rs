@@ -15,7 +15,7 @@ const OTHER_DOCUMENTS: [&str; 11] = [
     "bench/README.md",
     "clients/python/README.md",
     "coterie/README.md",
-    "released/README.md",
+    "testing/released/README.md",
     "testing/lab/README.md",
     "testing/simulator/README.md",
 ];
@@ -39,7 +39,7 @@ pub(crate) fn code_spans(text: &str) -> Vec<String> {
 
 /// Returns whether a word looks like a repository path, that is, starts with a known directory and a slash.
 fn is_repository_path(word: &str) -> bool {
-    let begins = CRATES.into_iter().chain(["testing", "docs", "docker", ".ci", "released"]);
+    let begins = CRATES.into_iter().chain(["testing", "docs", "docker", ".ci"]);
     let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c));
     is_plain
         && begins.into_iter().any(|begin| word.strip_prefix(begin).is_some_and(|rest| rest.starts_with('/')))

@@ -81,7 +81,7 @@ fn every_feature_is_tested_for_each_change() {
 
 #[test]
 fn released_records_are_unchanged() {
-    let checksums = read(&root().join("released/SHA256SUMS"));
+    let checksums = read(&root().join("testing/released/SHA256SUMS"));
     assert!(checksums.lines().count() > 0);
     for line in checksums.lines() {
         let (checksum, name) = line.split_once("  ").unwrap();

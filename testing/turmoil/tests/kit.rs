@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 #[rustfmt::skip]
-#[path = "../../../released/64252871/api_simulated.rs"]
+#[path = "../../released/64252871/api_simulated.rs"]
 mod released_api;
 
 use std::cell::RefCell;

@@ -24,7 +24,7 @@ use crate::core::Entry;
 use crate::core::entry::Body;
 use crate::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
 
-const RELEASED: &str = include_str!("../../../../released/ca2e877/raft-messages.txt");
+const RELEASED: &str = include_str!("../../../../testing/released/ca2e877/raft-messages.txt");
 const STORED: &str = include_str!("../../../tests/stored/raft.txt");
 
 // Neighbouring fields have different values, so that swapping two fields changes the bytes.

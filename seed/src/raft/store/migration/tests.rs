@@ -16,7 +16,7 @@ use crate::core::registry::Registry;
 use crate::raft::encoding::read;
 use crate::raft::store::{Store, is_damaged};
 
-/// The unpacked directories of three seeds that b7a2f8a wrote. `released/README.md` describes them.
+/// The unpacked directories of three seeds that b7a2f8a wrote. `testing/released/README.md` describes them.
 struct Archive {
     root: TempDir,
     seeds: Vec<PathBuf>,
@@ -24,7 +24,7 @@ struct Archive {
 
 fn unpack(name: &str) -> Archive {
     let root = tempfile::tempdir().unwrap();
-    let archive = format!("{}/../released/b7a2f8a/stores/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let archive = format!("{}/../testing/released/b7a2f8a/stores/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(&root).status().unwrap().success());
     let entries = fs::read_dir(root.path().join("data")).unwrap();
     let mut seeds: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();

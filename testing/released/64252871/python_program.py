@@ -18,7 +18,7 @@ import coterie
 import coterie.aio
 
 TIMEOUT = 30.0
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 PROGRAM = os.path.abspath(os.environ.get("COTERIE_TESTED_PROGRAM") or ROOT / "target/debug/coterie")
 WEB = coterie.ServiceInstance("web", 80)
 NOT_TEXT = b"\xff\xfe"

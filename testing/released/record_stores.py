@@ -1,4 +1,4 @@
-"""Records the store archives of a release: `python3 released/record_stores.py PROGRAM DIRECTORY [NAME...]`.
+"""Records the store archives of a release: `python3 testing/released/record_stores.py PROGRAM DIRECTORY [NAME...]`.
 
 PROGRAM is the `coterie` program of that release. Without a NAME, the script records every archive. It never overwrites
 one, because the stores of a released commit are not regenerated.
@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "clients/python"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "clients/python"))
 
 import coterie.aio
 
