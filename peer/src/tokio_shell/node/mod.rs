@@ -40,13 +40,13 @@ use coterie_common::net::{
     Authenticator, ConnectionEvent, EventLog, EventLogOptions, Outbox, Prober, Timer, listener,
 };
 use coterie_common::wire::message::{ClusterId, Credentials, ExitStatement};
-use coterie_common::{Address, EventLine, Instant, MemberId, Role, RunId, Timestamp, View, Wire, majority};
+use coterie_common::{Address, EventLine, Instant, MemberId, Role, RunId, Timestamp, Wire, majority};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep_until, timeout};
 
 use super::console;
-use crate::core::{Config, ConnectionId, Effect, Input, Peer, SavedView, SeedSlot};
+use crate::core::{Config, ConnectionId, Input, Peer, SavedView, SeedSlot};
 
 pub use campaigns::{CampaignHandle, Elections};
 pub use candidacies::{Candidacies, CandidacyHandle, CandidacyState};
