@@ -11,7 +11,7 @@ export CARGO_PROFILE_DEV_DEBUG=line-tables-only
 PATH=$PWD/target/python/bin:$PATH:$PWD/target/tools/bin:/usr/sbin
 export PYTHONPATH=$PWD/testing/support/python
 # The features that enable the tests of .ci/full and .ci/search.
-export SLOW_FEATURES=coterie-lab/hosts,coterie-cli/benchmarks,coterie-seed/benchmarks,coterie-simulator/long-tests
+export SLOW_FEATURES=coterie-lab/hosts,coterie-seed/benchmarks,coterie-simulator/long-tests
 
 step() { printf '\n== %s (%s s)\n' "$*" "$SECONDS"; }
 
@@ -68,7 +68,7 @@ build_python_package() {
 # go_tool ARGUMENT...: runs the pinned Go. The race detector needs cgo.
 go_tool() {
   install_conda go
-  CGO_ENABLED=1 CC=gcc GOTOOLCHAIN=local GOCACHE=$PWD/target/go-cache target/go/bin/go "$@"
+  CGO_ENABLED=${CGO_ENABLED:-1} CC=gcc GOTOOLCHAIN=local GOCACHE=$PWD/target/go-cache target/go/bin/go "$@"
 }
 
 # test_go_package [OPTION...]: runs the Go package's examples against a seed and a peer.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
-use coterie_bench::{BenchArgs, Tool, ToolArgs};
 use coterie_common::PublicKey;
 use coterie_common::identity::seed_list::canonical;
 use coterie_common::net::Failure;
@@ -469,19 +468,6 @@ pub enum Command {
         #[command(flatten)]
         seed: AnySeed,
     },
-    /// Run a benchmark on this machine
-    ///
-    /// Each benchmark starts the processes that it needs and stops them afterwards. It exits with status 1 if it times
-    /// out or sees a wrong result, such as the removal of a live member. After a failure, the temporary directory with
-    /// the event logs is kept.
-    #[command(after_help = "Example:\n  coterie bench detect")]
-    Bench(BenchArgs),
-    /// Simulate clusters under random faults and check their invariants
-    ///
-    /// Runs `simulate` with the given arguments and exits with its status. That program is installed separately, and
-    /// must be beside this program or on the PATH. To list its options, pass `-- --help`.
-    #[command(after_help = "Example:\n  coterie sim --runs 500")]
-    Sim(ToolArgs),
     /// Make a directory writable by all users
     ///
     /// Creates the directory if necessary and, on Unix, sets its mode to 0777. The container image has no shell, so the
@@ -513,9 +499,9 @@ pub enum Command {
 impl Command {
     /// Runs the command and returns the process's exit code.
     pub fn execute(self) -> ExitCode {
-        // These commands start nodes, and wait only for their own children.
+        // This command starts nodes, and waits only for its own children.
         #[cfg(unix)]
-        if matches!(self, Command::Up(_) | Command::Bench(_)) && coterie_supervision::child::is_init() {
+        if matches!(self, Command::Up(_)) && coterie_supervision::child::is_init() {
             use coterie_supervision::child::{Terminal, exit_with, run_as_init};
             return exit_with("coterie", run_as_init(Terminal::Shared).map_err(Into::into));
         }
@@ -570,8 +556,6 @@ impl Command {
             Command::Share { directory } => share::run(&directory),
             Command::Completions { shell } => manual::completions(Cli::command(), shell),
             Command::Man { page } => manual::man(Cli::command(), page.as_deref()),
-            Command::Bench(args) => coterie_bench::run(args),
-            Command::Sim(args) => Tool::SIMULATE.run(&args),
         };
         exit(name, result)
     }

@@ -10,7 +10,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Act on members", "send"),
     ("Maintain the seeds", "seed-add"),
     ("Secure a cluster", "keygen"),
-    ("Tools", "bench"),
+    ("Tools", "share"),
 ];
 
 /// Returns clap's template for a program with the subcommands of `program`.

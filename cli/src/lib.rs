@@ -1,4 +1,4 @@
-//! The `coterie` program: runs demo clusters on this machine, inspects and changes running clusters, and benchmarks.
+//! The `coterie` program: runs demo clusters on this machine, and inspects and changes running clusters.
 //!
 //! `coterie seed` and `coterie peer` run the nodes themselves, so one executable covers every role.
 
@@ -30,7 +30,7 @@ mod seed_key;
 mod seed_list;
 pub mod services;
 pub mod shards;
-pub mod share;
+mod share;
 mod snapshot;
 pub mod status;
 pub mod token;

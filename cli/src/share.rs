@@ -9,7 +9,7 @@ use std::path::Path;
 use coterie_common::net::Failure;
 
 /// Creates `directory` if necessary and makes it writable by all users.
-pub fn run(directory: &Path) -> Result<(), Failure> {
+pub(crate) fn run(directory: &Path) -> Result<(), Failure> {
     let named = |e: std::io::Error| Failure::running(format!("{}: {e}", directory.display()));
     fs::create_dir_all(directory).map_err(named)?;
     make_world_writable(directory).map_err(named)

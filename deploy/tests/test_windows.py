@@ -9,6 +9,7 @@ import pytest
 from processes import PROGRAM, kill, reserved_port, run, spawn, wait_until
 
 WINDOWS = ["wine", os.environ["COTERIE_TEST_WINDOWS_PROGRAM"]]
+BENCHMARK = os.path.join(os.path.dirname(WINDOWS[1]), "benchmark.exe")
 LINUX = [PROGRAM]
 
 
@@ -57,7 +58,9 @@ def test_nodes_end_when_up_is_killed(tmp_path):
     ("arguments", "error"), [("idle", "needs Linux"), ("failover --stop --rounds 1", "which this system lacks")]
 )
 def test_benchmark_names_the_missing_feature(tmp_path, arguments, error):
-    result = run(*WINDOWS, "bench", *arguments.split(), check=False, cwd=tmp_path, timeout=180)
+    # Without these variables, the benchmark measures the program beside it.
+    command = ("env", "-u", "COTERIE_TESTED_PROGRAM", "-u", "CARGO", "wine", BENCHMARK, *arguments.split())
+    result = run(*command, check=False, cwd=tmp_path, timeout=180)
     assert result.returncode == 1
     assert error in result.stderr
 

@@ -16,7 +16,7 @@ from contextlib import ExitStack, closing, contextmanager
 from typing import Any
 
 from full_cluster import INSTANCES, FullCluster
-from nodes import AUTHORIZATION, COMMON_OPTIONS, TIMEOUT, Node, registration
+from monitored_nodes import AUTHORIZATION, COMMON_OPTIONS, TIMEOUT, Node, registration
 from pacing import Workload
 from processes import kill, wait_until
 from programs import ENVIRONMENT, HOST, NotOk
@@ -96,7 +96,7 @@ class Churn:
 
     def workloads(self) -> list[Workload]:
         """Returns the steady load."""
-        workloads = [
+        return [
             Workload(self.leave, 3, threads=4),
             Workload(self.crash, 2.6, threads=3),
             Workload(self.scoped_member, 1, threads=2),
@@ -113,10 +113,8 @@ class Churn:
             Workload(self.dns_query, 10),
             Workload(self.backup, 1 / 15),
             Workload(self.raft_leader, 1 / 50),
+            Workload(self.message_stream, 0.5),
         ]
-        if self.cluster.streams_messages:
-            workloads.append(Workload(self.message_stream, 0.5))
-        return workloads
 
     def _server(self, number: int) -> Node:
         return self.cluster.servers[number % len(self.cluster.servers)]

@@ -4,7 +4,7 @@ import sys
 from pathlib import Path
 
 from leak import Leaks
-from nodes import HTTP_TOKEN, Node, Nodes, registration
+from monitored_nodes import HTTP_TOKEN, Node, Nodes, registration
 from processes import ROOT
 from programs import Programs
 from samples import KIB, LOG_FILE_BYTES
@@ -29,8 +29,6 @@ class FullCluster(Nodes):
             for number, port in enumerate(programs.seed_ports, 1)
         ]
         self.wait_for_members(0)
-        # Release 0.2.0 lacks this route.
-        self.keeps_events = "/v1/history" in self.seeds[0].get("/openapi.json")["paths"]
 
     def start_members(self) -> None:
         # Has the large record, whose instances change their health.
@@ -53,8 +51,6 @@ class FullCluster(Nodes):
         self.wait_for_members(len(self.all) - len(self.seeds))
         for index in range(INSTANCES):
             self.host.request("PUT", "/v1/agent/service/register", registration(f"app-{index}"), "consul")
-        # Release 0.2.0 lacks this route.
-        self.streams_messages = "/v1/messages" in self.reader.get("/openapi.json")["paths"]
 
     def command(self, *words: object) -> None:
         """Runs an operator's command that must succeed."""

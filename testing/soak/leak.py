@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from nodes import Node
+from monitored_nodes import Node
 from programs import NotOk, Programs
 from samples import DAY_SECONDS, MIB
 

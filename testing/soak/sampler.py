@@ -5,7 +5,7 @@ import raft_log
 import usage
 from churn import Churn
 from full_cluster import LOG_FILE
-from nodes import Node
+from monitored_nodes import Node
 from pacing import Outcomes
 from samples import EVENT_CLASSES, IN_USE, Sample
 
@@ -55,10 +55,9 @@ class Sampler:
         """Records the full classes of events. Only a gap's text names its class, so a new wording fails the run."""
         if all(self._totals.get(name) for name in EVENT_CLASSES):
             return
-        keeps_events = self._cluster.keeps_events
-        gaps = self._cluster.seeds[0].get("/v1/history?limit=1")["gaps"] if keeps_events else []
+        gaps = self._cluster.seeds[0].get("/v1/history?limit=1")["gaps"]
         for name in EVENT_CLASSES:
-            self._record(name, int(not keeps_events or any(f"{name.lower()} up to" in gap["text"] for gap in gaps)))
+            self._record(name, int(any(f"{name.lower()} up to" in gap["text"] for gap in gaps)))
 
     def _record(self, name: str, value: float) -> None:
         self._totals[name] = max(self._totals.get(name, 0), value)
@@ -92,7 +91,6 @@ class Sampler:
             for name, series in SEED_TOTALS.items():
                 self._record(name, metrics.get(series, 0))
         else:
-            streams_messages = node is self._cluster.reader and self._cluster.streams_messages
-            measures["broadcast histories"] = 2 if streams_messages else 1
+            measures["broadcast histories"] = 2 if node is self._cluster.reader else 1
             measures["removals"] = metrics.get("coterie_own_removals_total", 0)
         return measures

@@ -6,7 +6,7 @@ import unittest
 
 from heap import memory_in_use
 from leak import Leaks
-from nodes import Node
+from monitored_nodes import Node
 from processes import wait_until
 from programs import NotOk, Programs
 from samples import DAY_SECONDS, KIB, MIB

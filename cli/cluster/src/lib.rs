@@ -28,7 +28,7 @@ pub use directory::{Directory, NodeRecord};
 pub use event::LogEvent;
 pub use process::{Command, NodeProcess};
 pub use tail::Tail;
-pub use times::{LeaseArgs, TimesArgs};
+pub use times::TimesArgs;
 
 /// The size of a cluster and the settings with which its nodes start.
 #[derive(Clone, Debug)]
@@ -51,8 +51,6 @@ pub struct Layout {
     pub secure: bool,
     /// The executable that has `seed` and `peer` as commands.
     pub program: PathBuf,
-    /// The user ID under which the nodes run. With `None`, they run as the current user.
-    pub uid: Option<u32>,
 }
 
 /// A node of the cluster, running or not.
@@ -129,7 +127,7 @@ impl Cluster {
         if node.record.role() == Role::Peer && self.directory.token_path().exists() {
             args.extend(["--token-file".to_owned(), self.directory.token_path().display().to_string()]);
         }
-        let program = self.layout.command();
+        let program = std::process::Command::new(&self.layout.program);
         let process = Command::new(program, &node.record, self.directory.path(), &args).spawn()?;
         node.record.pid = Some(process.id());
         node.process = Some(process);
@@ -229,17 +227,7 @@ impl Layout {
             is_demo: false,
             secure: false,
             program: std::env::current_exe()?,
-            uid: None,
         })
-    }
-
-    /// Returns the command that runs the program, through `setpriv` if `uid` is set.
-    fn command(&self) -> std::process::Command {
-        let Some(uid) = self.uid else { return std::process::Command::new(&self.program) };
-        let mut command = std::process::Command::new("setpriv");
-        command.arg(format!("--reuid={uid}")).arg(format!("--regid={uid}")).arg("--clear-groups");
-        command.arg(&self.program);
-        command
     }
 
     fn records(&self, directory: &Directory) -> io::Result<Vec<NodeRecord>> {

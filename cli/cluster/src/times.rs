@@ -15,29 +15,27 @@ pub struct TimesArgs {
     /// Timing preset for failure detection on all nodes
     #[arg(long, value_name = "KIND", default_value = "default", help_heading = "Failure detection")]
     network: NetworkKind,
-    #[command(flatten)]
-    lease: LeaseArgs,
+    /// Grant members leases of this length, from 200ms to 60s [default: no leases]
+    #[arg(long, value_name = "TIME", value_parser = parse_lease, help_heading = "Failure detection")]
+    lease: Option<Duration>,
 }
 
 impl TimesArgs {
     /// Returns the lease duration, or zero without leases.
     pub fn lease(self) -> Duration {
-        self.lease.lease.unwrap_or_default()
+        self.lease.unwrap_or_default()
     }
 
     /// Returns the command-line arguments for seeds.
     pub fn for_seeds(self) -> Vec<String> {
-        [self.for_peers(), self.lease.for_seeds()].concat()
+        let lease =
+            self.lease.iter().flat_map(|time| ["--lease".to_owned(), format!("{}ms", time.as_millis())]);
+        self.for_peers().into_iter().chain(lease).collect()
     }
 
     /// Returns the command-line arguments for peers.
     pub fn for_peers(self) -> Vec<String> {
         vec!["--network".to_owned(), value_name(&self.network)]
-    }
-
-    /// Returns the command-line arguments for benchmarked peers, which generate no broadcasts.
-    pub fn for_quiet_peers(self) -> Vec<String> {
-        [self.for_peers(), vec!["--messages".to_owned(), "0".to_owned()]].concat()
     }
 }
 
@@ -46,27 +44,6 @@ impl fmt::Display for TimesArgs {
         if self.network != NetworkKind::Default {
             write!(f, ", --network {}", value_name(&self.network))?;
         }
-        self.lease.fmt(f)
-    }
-}
-
-/// The `--lease` option for all seeds of a cluster.
-#[derive(Args, Clone, Copy, Debug)]
-pub struct LeaseArgs {
-    /// Grant members leases of this length, from 200ms to 60s [default: no leases]
-    #[arg(long, value_name = "TIME", value_parser = parse_lease, help_heading = "Failure detection")]
-    lease: Option<Duration>,
-}
-
-impl LeaseArgs {
-    /// Returns the command-line arguments for seeds.
-    pub fn for_seeds(self) -> Vec<String> {
-        self.lease.iter().flat_map(|time| ["--lease".to_owned(), format!("{}ms", time.as_millis())]).collect()
-    }
-}
-
-impl fmt::Display for LeaseArgs {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.lease.map_or(Ok(()), |time| write!(f, ", --lease {time:?}"))
     }
 }

@@ -1,6 +1,5 @@
 //! Tests of the command line: output, error messages and exit codes.
 
-mod bench;
 mod causes;
 mod diagnostics;
 mod init;

@@ -38,6 +38,7 @@ fn usage_errors_exit_with_2() {
             "seed: no seed list: pass --config FILE, or create one of config.csv, config.txt, config.json",
         ),
         (&["seed", "6001", "--log-file", "{host}.txt"], "unknown placeholder; use {role}, {ip}, {port}"),
+        (&["peer", "--on-death=", "6001"], "--on-death"),
         (&["up", "--for", "3s", "--kill-after", "5s"], "--kill-after 5s must be shorter than --for 3s"),
     ] {
         let output = run(args);

@@ -129,11 +129,9 @@ const CASES: &[Case] = &[
 ];
 
 /// The commands that have no case, each with the reason. An exemption covers the command's subcommands.
-const EXEMPT: [(&str, &str); 7] = [
+const EXEMPT: [(&str, &str); 5] = [
     ("init", "writes the files of another cluster"),
     ("up", "starts its own cluster"),
-    ("bench", "starts its own clusters"),
-    ("sim", "runs the simulator"),
     ("share", "only changes a directory"),
     ("completions", "only prints a script"),
     ("man", "only prints a page"),

@@ -104,7 +104,7 @@ const COMMANDS: &[(&str, &str, Right, Option<&str>)] = &[
 
 /// The commands that need no right in this cluster. `token` and `seed` read a key, and `named_tokens` gives them a token.
 const LOCAL_COMMANDS: &str =
-    "up, init, bench, sim, share, completions, man, keygen, token, seed, backup verify, backup restore";
+    "up, init, share, completions, man, keygen, token, seed, backup verify, backup restore";
 
 const PUBLIC_ROUTES: &str = "GET /health, GET /ready, GET /metrics";
 

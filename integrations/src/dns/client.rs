@@ -1,4 +1,4 @@
-//! Encodes a service query and decodes its response, for benchmarks.
+//! Encodes a service query and decodes its response, for tests and benchmarks.
 
 use hickory_server::proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_server::proto::rr::{Name, RData, RecordType};

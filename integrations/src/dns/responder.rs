@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, watch};
 use super::addresses::{by_family, ip_label, parse_hex_ipv4_label, parse_ip_label, rotated, rotated_ips};
 use super::counters::DnsCounters;
 use super::names::{LeaderNames, MemberNames, key};
-use super::options::{DEFAULT_DOMAIN, Settings};
+use super::options::Settings;
 use super::preference::Preference;
 use super::response::{Response, TTL_SECONDS};
 use super::services::{Host, Records, Server, ServiceNames};
@@ -104,19 +104,6 @@ impl Responder {
             truncations: TruncationWarnings::new(),
             counters: Arc::default(),
         }
-    }
-
-    /// Creates a responder for the services of a fixed catalog, under the default domain. Benchmarks use it.
-    pub fn for_catalog(catalog: Arc<Catalog>) -> Self {
-        let responder = Responder::with_settings(Settings::for_domain(DEFAULT_DOMAIN));
-        let (known, leaders) = (watch::Sender::default(), watch::Sender::default());
-        responder.follow(
-            watch::channel(Some(catalog)).1,
-            known.subscribe(),
-            leaders.subscribe(),
-            Box::new(|| None),
-        );
-        responder
     }
 
     /// Sets the state from which the responder answers. Only the first call has an effect.

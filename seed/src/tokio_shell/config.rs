@@ -20,7 +20,7 @@ use crate::raft::{self, Store};
 pub enum ProbeMode {
     /// Probes over the network.
     Sockets,
-    /// Assumes that every member is alive, so that benchmarks can measure the other costs.
+    /// Assumes that every member is alive, so that a test needs no members.
     Assumed,
 }
 

@@ -26,20 +26,20 @@ const NICENESS: i32 = -15;
 
 /// Delays the packets of a lab until it is dropped.
 #[derive(Debug)]
-pub(super) struct Delay {
+pub struct Delay {
     end: Sender<()>,
     holding: JoinHandle<io::Result<u64>>,
 }
 
 impl Delay {
     /// Starts delaying each packet between the hosts by a random duration in `time`.
-    pub(super) fn begin(lab: &mut Lab, time: RangeInclusive<Duration>) -> io::Result<Self> {
+    pub fn begin(lab: &mut Lab, time: RangeInclusive<Duration>) -> io::Result<Self> {
         let all: Vec<usize> = (0..lab.hosts.len()).collect();
         Self::start(lab, &all, time, POLL_INTERVAL)
     }
 
     /// Puts each of the `distant` hosts at `round_trip` from every other host. Packets keep their order.
-    pub(super) fn distance(lab: &mut Lab, distant: &[usize], round_trip: Duration) -> io::Result<Self> {
+    pub fn distance(lab: &mut Lab, distant: &[usize], round_trip: Duration) -> io::Result<Self> {
         let interval = (round_trip / 20).clamp(DISTANCE_POLL_INTERVALS.0, DISTANCE_POLL_INTERVALS.1);
         // On average, a packet waits for half an interval before it is read.
         let time = round_trip.saturating_sub(interval) / 2;
@@ -72,7 +72,7 @@ impl Delay {
     }
 
     /// Stops delaying, and returns the number of packets delayed.
-    pub(super) fn end(self) -> io::Result<u64> {
+    pub fn end(self) -> io::Result<u64> {
         drop(self.end);
         self.holding.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }

@@ -6,29 +6,21 @@
 
 #![cfg(target_os = "linux")]
 
-mod aftermath;
-pub mod bench;
-pub mod broadcast;
-mod canary;
 mod containers;
 mod delay;
 mod fault;
 mod host;
 mod layout;
-mod loopback;
-pub mod matrix;
 mod namespaces;
 mod network;
-pub mod pauses;
 mod reaper;
-pub mod slow;
-pub mod soak;
 mod strain;
-mod tool;
+pub mod tool;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use coterie_common::Role;
@@ -39,6 +31,7 @@ use namespaces::Namespaces;
 use strain::Strain;
 
 pub use containers::engine_answers;
+pub use delay::Delay;
 pub use fault::{HostFault, Victim};
 pub use host::LabHost;
 pub use layout::HostLayout;
@@ -52,7 +45,7 @@ pub fn enter(network: &std::fs::File) -> io::Result<()> {
 }
 
 /// Calls `work` in a network namespace. The sockets and child processes that it creates stay there.
-fn within<T>(network: &std::fs::File, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+pub fn within<T>(network: &std::fs::File, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     let original = std::fs::File::open("/proc/thread-self/ns/net")?;
     enter(network)?;
     let result = work();
@@ -103,7 +96,8 @@ impl Lab {
         let files = tempfile::Builder::new().prefix("coterie-lab-").tempdir()?;
         let logs = files.path().join("logs");
         std::fs::create_dir(&logs)?;
-        coterie_cli::share::run(&logs).map_err(|e| io::Error::other(format!("{e:?}")))?;
+        // The containers run as another user.
+        std::fs::set_permissions(&logs, std::fs::Permissions::from_mode(0o777))?;
         let names = (1..=plan.seeds)
             .map(|n| (format!("seed{n}"), Role::Seed, SEED_PORTS + n as u16 - 1))
             .chain((1..=plan.peers).map(|n| (format!("peer{n}"), Role::Peer, PEER_PORTS + n as u16 - 1)));
@@ -201,7 +195,8 @@ impl Lab {
         }
     }
 
-    fn pid(&mut self, index: usize) -> io::Result<u32> {
+    /// Returns the process ID of a node.
+    pub fn pid(&mut self, index: usize) -> io::Result<u32> {
         match &mut self.backend {
             Backend::Containers(containers) => containers.pid(index),
             Backend::Namespaces(namespaces) => namespaces.pid(index),

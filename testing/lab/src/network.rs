@@ -43,6 +43,11 @@ impl Lab {
         }
     }
 
+    /// Makes the bridge forward or drop a host's packets, which the host does not notice. Requires network namespaces.
+    pub fn set_forwarding(&mut self, index: usize, forwards: bool) -> io::Result<()> {
+        self.namespaces()?.set_forwarding(index, forwards)
+    }
+
     /// Drops all packets from `from` to `to`. The other direction is unaffected.
     pub fn cut(&mut self, from: usize, to: usize) -> io::Result<()> {
         let source = self.hosts[from].address.ip().to_string();
@@ -112,17 +117,17 @@ impl Lab {
 
     /// Limits a host's link to `kbits` kbit/s in each direction, with a queue of 50 ms plus 16 KiB. With `None`, the
     /// link only counts its bytes. Call it once per host.
-    pub(super) fn limit_rate(&mut self, index: usize, kbits: Option<u32>) -> io::Result<()> {
+    pub fn limit_rate(&mut self, index: usize, kbits: Option<u32>) -> io::Result<()> {
         self.namespaces()?.limit_rate(index, kbits)
     }
 
     /// Returns the bytes that have reached a host since [`Lab::limit_rate`], with packet headers.
-    pub(super) fn received_bytes(&mut self, index: usize) -> io::Result<u64> {
+    pub fn received_bytes(&mut self, index: usize) -> io::Result<u64> {
         self.namespaces()?.received_bytes(index)
     }
 
     /// Resets a host's TCP connections with other hosts, and returns their number.
-    pub(super) fn reset_connections(&mut self, index: usize) -> io::Result<usize> {
+    pub fn reset_connections(&mut self, index: usize) -> io::Result<usize> {
         let filter = format!("src {0} and not dst {0}", self.hosts[index].address.ip());
         let args = ["--kill", "--tcp", "--numeric", "--no-header", "state", "established", &filter];
         Ok(within(&self.network(index)?, || run("ss", &args))?.lines().count())

@@ -4,7 +4,7 @@ use std::io;
 use std::process::{Command, Stdio};
 
 /// Runs a command and returns its trimmed stdout. An error contains the command line and its stderr.
-pub(super) fn run(tool: &str, args: &[&str]) -> io::Result<String> {
+pub fn run(tool: &str, args: &[&str]) -> io::Result<String> {
     let output = Command::new(tool).args(args).stdin(Stdio::null()).output();
     let failed = |reason: &str| io::Error::other(format!("{tool} {}: {}", args.join(" "), reason.trim()));
     let output = output.map_err(|e| failed(&e.to_string()))?;

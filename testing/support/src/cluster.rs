@@ -69,7 +69,6 @@ impl TestCluster {
             program: program(),
             is_demo: false,
             secure: false,
-            uid: None,
         };
         Self::from_layout(files, layout)
     }

@@ -6,8 +6,6 @@
 
 #[cfg(feature = "cluster")]
 pub mod backup;
-#[cfg(feature = "cluster")]
-pub mod benchmark;
 #[cfg(feature = "net")]
 pub mod candidate;
 #[cfg(feature = "cluster")]

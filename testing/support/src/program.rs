@@ -9,7 +9,7 @@ use crate::wait_until;
 /// Returns the path of the program under test: `coterie`, or `lab` in that crate's tests. `lab` has every subcommand of
 /// `coterie`. `COTERIE_TESTED_PROGRAM` names another one, such as that of a release.
 pub fn program() -> PathBuf {
-    let variables = ["COTERIE_TESTED_PROGRAM", "CARGO_BIN_EXE_coterie", "CARGO_BIN_EXE_lab"];
+    let variables = ["COTERIE_TESTED_PROGRAM", "CARGO_BIN_EXE_coterie"];
     let named = variables.into_iter().find_map(std::env::var_os).map(PathBuf::from);
     named.or_else(|| built("coterie")).expect("coterie is missing; run cargo build")
 }

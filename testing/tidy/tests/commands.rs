@@ -2,6 +2,7 @@
 
 use clap::Parser;
 use clap::error::ErrorKind;
+use coterie_bench::BenchArgs;
 use coterie_cli::command::Cli;
 
 use super::documents::{code_spans, documents};
@@ -30,6 +31,7 @@ fn command(words: &str) -> Option<String> {
     match program {
         ".ci/full" | ".ci/search" => Some(words),
         "coterie" if !rest.is_empty() && !rest.starts_with('=') => Some(words),
+        "cargo" if rest.starts_with("benchmark ") => Some(words),
         "seed" | "peer" if !rest.is_empty() => Some(format!("coterie {words}")),
         _ => None,
     }
@@ -46,6 +48,22 @@ fn documented_ci_parts_exist() {
             assert!(script.contains(&format!("\npart_{part}() {{")), "{document}: {command}");
         }
     }
+}
+
+#[test]
+fn documented_benchmarks_exist() {
+    let mut tried = 0;
+    for (document, command) in commands() {
+        let Some(arguments) = command.strip_prefix("cargo ").filter(|it| !it.ends_with(" NAME")) else {
+            continue;
+        };
+        // A script's arguments are accepted unread, including `--help`.
+        if let Err(error) = BenchArgs::try_parse_from(arguments.split(' ').chain(["--help"])) {
+            assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{document}: {command}: {error}");
+        }
+        tried += 1;
+    }
+    assert!(tried > 10, "{tried}");
 }
 
 /// The runner lists the parts in `PARTS`, so it would silently omit any other.
@@ -67,6 +85,11 @@ fn every_ci_part_is_listed() {
 fn documented_options_exist() {
     let mut tried = 0;
     for (document, command) in commands() {
+        // The changelog also names removed commands.
+        let is_removed = ["coterie bench", "coterie sim"].iter().any(|name| command.starts_with(name));
+        if is_removed && document == "CHANGELOG.md" {
+            continue;
+        }
         let Some(arguments) = command.strip_prefix("coterie ") else { continue };
         // Single quotes enclose one argument, brackets enclose optional ones, and words in capitals are placeholders.
         let arguments = arguments.split('\'').enumerate().flat_map(|(index, part)| {

@@ -12,11 +12,11 @@ const OTHER_DOCUMENTS: [&str; 11] = [
     "CONTRIBUTING.md",
     "CHANGELOG.md",
     "SECURITY.md",
-    "bench/README.md",
     "clients/python/README.md",
     "coterie/README.md",
     "testing/released/README.md",
-    "testing/lab/README.md",
+    "testing/bench/README.md",
+    "testing/soak/README.md",
     "testing/simulator/README.md",
 ];
 

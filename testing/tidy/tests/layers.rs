@@ -242,13 +242,12 @@ fn module_with_children_is_a_mod_file() {
     assert!(names.is_empty(), "move each into its directory as mod.rs: {names:?}");
 }
 
-/// The files that define a version or an encoding, and a benchmark that compares two versions.
-const NAMES_VERSIONS: [&str; 5] = [
+/// The files that define a version or an encoding.
+const NAMES_VERSIONS: [&str; 4] = [
     "common/src/base/version/",
     "common/src/wire/message/",
     "seed/src/core/entry.rs",
     "seed/src/core/registry/encoding.rs",
-    "bench/src/instructions.rs",
 ];
 
 #[test]

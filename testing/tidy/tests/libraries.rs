@@ -68,7 +68,7 @@ fn libraries_stay_in_their_modules() {
             "testing/lab/src",
             "testing/simulator",
             "testing/turmoil",
-            "bench",
+            "testing/bench/src",
             "cli/cluster",
         ] {
             for path in sources_of(&[part]).into_iter().filter(|path| !is_allowed(path)) {

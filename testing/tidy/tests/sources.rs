@@ -11,7 +11,7 @@ pub(crate) const CRATES: [&str; 13] = [
     "seed",
     "coterie",
     "cli",
-    "bench",
+    "testing/bench",
     "testing/lab",
     "testing/simulator",
     "testing/support",

@@ -11,14 +11,13 @@ use super::documents::tests_in;
 use super::sources::{CRATES, read, relative_path, root, scripts, sources_of};
 
 /// The tests that `.ci/run` does not run, or that need other programs.
-const SLOW_TESTS: [&str; 11] = [
-    "cli/tests/bench.rs",
-    "cli/tests/benchmarks",
+const SLOW_TESTS: [&str; 10] = [
     "cli/tests/rolling_upgrade",
     "cli/tests/stores",
     "cli/tests/with_python",
     "cli/tests/with_tools",
     "seed/tests/benchmarks",
+    "testing/bench/tests/bench",
     "testing/lab/tests/hosts",
     "testing/lab/tests/nemesis",
     "testing/simulator/tests/long",
@@ -27,7 +26,7 @@ const SLOW_TESTS: [&str; 11] = [
 
 /// Features that cannot be tested without root, a browser, Python or Prometheus.
 const NEED_MORE_THAN_RUST: [&str; 10] = [
-    "Examples in Go, Java and Node",
+    "Clients in Go, Java and Node",
     "Grafana dashboard",
     "Container",
     "Hung disks",

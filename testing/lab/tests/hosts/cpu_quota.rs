@@ -1,6 +1,6 @@
 //! A node whose control group gives it less processor time than it needs.
 //!
-//! The members are the light ones of `coterie bench fleet`. They load the machine, so `.ci/full` runs this test alone.
+//! The members are the light ones of the benchmark `fleet`. They load the machine, so `.ci/full` runs this test alone.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::common::http::{get, http_address};
 use crate::common::{self, TestCluster, unique_ip, wait_until};
-use crate::report_skipped;
+use crate::{benchmark_command, report_skipped};
 
 const MEMBERS: u32 = 1_000;
 
@@ -61,8 +61,8 @@ struct Members {
 
 impl Members {
     fn join(test: &TestCluster) -> Self {
-        let mut command = common::command();
-        command.args(["bench", "light-members", "--reads-services", "--token-file"]);
+        let mut command = benchmark_command();
+        command.args(["light-members", "--reads-services", "--token-file"]);
         command.arg(test.cluster.directory.token_path());
         for node in test.cluster.nodes.iter().map(|node| &node.record) {
             match &node.key {

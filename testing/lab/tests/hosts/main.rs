@@ -1,8 +1,8 @@
 //! Tests of host failures and network faults. Most run twice: in containers and in network namespaces.
 //!
-//! Run `cargo test --profile optimized -p coterie-lab --features hosts --test hosts`. Containers need a Docker engine
-//! and `COTERIE_IMAGE`, the name of an image built from the Dockerfile. Namespaces need root. A test whose requirement
-//! is missing fails, unless `COTERIE_TEST_SKIP_MISSING` is set.
+//! `docs/internals/testing.md` has the commands. Containers need a Docker engine and `COTERIE_IMAGE`, the name of an image
+//! built from the Dockerfile. Namespaces need root. A test whose requirement is missing fails, unless
+//! `COTERIE_TEST_SKIP_MISSING` is set.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
@@ -13,10 +13,10 @@ mod cpu_quota;
 mod disks;
 mod hosts;
 mod large_packets;
+mod loss;
 mod matrix;
 mod names;
 mod scenarios;
-mod soak;
 
 use std::io::Write;
 
@@ -32,9 +32,11 @@ fn report_skipped(reason: &str) {
     let _ = writeln!(std::io::stderr(), "not run: {reason}");
 }
 
-/// Returns a command for `lab` itself. The tested program may be `coterie`, which lacks the lab's subcommands.
-fn lab_command() -> std::process::Command {
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_lab"));
+/// Returns a command for the benchmarks' program of this build. It runs the nodes of the tested program.
+fn benchmark_command() -> std::process::Command {
+    let program = common::built("benchmark").expect("benchmark is missing; run cargo build --workspace");
+    let mut command = std::process::Command::new(program);
+    command.env("COTERIE_TESTED_PROGRAM", common::program());
     command.env(coterie_local_cluster::process::DIES_WITH, std::process::id().to_string());
     command
 }
@@ -243,7 +245,7 @@ fn cluster_recovers_from_leader_and_peer_faults() {
 #[test]
 fn wan_delay_and_loss_remove_no_member() {
     if namespaces().is_some() {
-        soak::wan_delay_and_loss_remove_no_member();
+        loss::wan_delay_and_loss_remove_no_member();
     }
 }
 

@@ -1,15 +1,15 @@
-//! Runs `lab matrix` with faults that need no disk.
+//! Runs the benchmark `matrix` with faults that need no disk.
 
 use serde_json::Value;
 
-use super::lab_command;
+use super::benchmark_command;
 
 /// The time limit for recovery. It exceeds every measured value, and is still acceptable to a user.
 const RECOVERY_MS_MAX: f64 = 3_000.0;
 
 pub(crate) fn cluster_recovers_from_leader_and_peer_faults() {
     let faults = "kill,pause,mute,deadlock,starve,descriptors";
-    let output = lab_command()
+    let output = benchmark_command()
         .args(["matrix", "--faults", faults, "--victims", "peer,leader", "--rounds", "1", "--json"])
         .output()
         .unwrap();

@@ -476,8 +476,8 @@ pub(crate) fn dropped_lab_cleans_up(kind: HostKind) {
 }
 
 pub(crate) fn killed_lab_process_cleans_up(kind: HostKind) {
-    let mut command = super::lab_command();
-    command.args(["hosts", "--seeds", "1", "--peers", "2", "--deaths", "1"]);
+    let mut command = super::benchmark_command();
+    command.args(["loss", "--seeds", "1", "--peers", "2", "--for", "60s"]);
     let is_containers = matches!(kind, HostKind::Containers { .. });
     if let HostKind::Containers { image } = kind {
         command.args(["--image", &image]);
