@@ -9,8 +9,9 @@ from processes import ROOT
 from programs import HOST, Programs, request
 
 EXAMPLES = ROOT / "clients/examples"
-# `.ci/full languages` builds the Go and Java examples into this directory.
+# `.ci/full languages` builds the Java example into this directory.
 BUILT = ROOT / "target/languages"
+JAVA_LEADER = ["java", "-cp", BUILT, "Leader"]
 
 
 class Cluster(Programs):
@@ -66,7 +67,7 @@ class PythonCandidate(Candidate):
 
 
 class HttpCandidate(Candidate):
-    """An example with a peer of its own."""
+    """A client with a peer of its own."""
 
     # The faults before which the peer asks the client for a release.
     PLANNED = ("drain", "terminate peer")

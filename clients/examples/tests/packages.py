@@ -16,7 +16,7 @@ def readme_blocks(language, kind):
     return re.findall(rf"```{kind}\n(.*?)```", text, re.DOTALL)
 
 
-def install_go(directory, has_race_detector):
+def install_go(directory):
     """Returns the commands of the worker, and of the README's leader and sharded worker."""
     repository, project = directory / "coterie.git", directory / "go"
     shutil.copytree(ROOT / "clients/go", repository / "clients/go")
@@ -35,7 +35,7 @@ def install_go(directory, has_race_detector):
         "GOFLAGS": "-modcacherw",
         "GOMODCACHE": str(directory / "modules"),
         "GOCACHE": str(ROOT / "target/go-cache"),
-        "CGO_ENABLED": str(int(has_race_detector)),
+        "CGO_ENABLED": "1",
         "CC": "gcc",
     }
     leader, shards = readme_blocks("Go", "go")
@@ -48,8 +48,7 @@ def install_go(directory, has_race_detector):
         (project / name).mkdir(parents=True)
         (project / name / "main.go").write_text(source)
     [install] = readme_blocks("Go", "sh")
-    build = f"go build {'-race' * has_race_detector} -o bin/ ./..."
-    script = f'go mod init application\n{install}go vet ./...\n[ -z "$(gofmt -l .)" ]\n{build}'
+    script = f'go mod init application\n{install}go vet ./...\n[ -z "$(gofmt -l .)" ]\ngo build -race -o bin/ ./...'
     run("sh", "-exc", script, cwd=project, env=environment, timeout=600)
     return {name: [project / "bin" / name] for name in sources}
 
@@ -73,5 +72,5 @@ def install_node(directory):
     return {name: ["node", project / f"{name}.mjs"] for name in sources}
 
 
-def install(directory, has_race_detector=True):
-    return {"Go": install_go(directory, has_race_detector), "Node": install_node(directory)}
+def install(directory):
+    return {"Go": install_go(directory), "Node": install_node(directory)}

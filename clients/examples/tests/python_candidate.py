@@ -1,4 +1,4 @@
-"""A Python member that behaves like the examples: `python_candidate.py leader|shards SEED_LIST STORE_ADDRESS...`."""
+"""A Python member that writes to the stores: `python_candidate.py leader|shards SEED_LIST STORE_ADDRESS...`."""
 
 import contextlib
 import os

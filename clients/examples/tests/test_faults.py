@@ -1,19 +1,12 @@
-"""Runs the examples beside Rust and Python members against the fenced store, and injects every fault into each."""
+"""Runs the Java example beside Rust and Python members against the fenced store, and injects every fault into each."""
 
 import itertools
 from collections import Counter
 
 import pytest
-from cluster import BUILT, EXAMPLES, Cluster, HttpCandidate, PythonCandidate, RustCandidate
+from cluster import EXAMPLES, JAVA_LEADER, Cluster, HttpCandidate, PythonCandidate, RustCandidate
 from processes import wait_until
 from store import Store
-
-LEADERS = {
-    "Go": [BUILT / "leader"],
-    "Java": ["java", "-cp", BUILT, "Leader"],
-    "Node": ["node", EXAMPLES / "leader.mjs"],
-}
-SHARDS_PER_CANDIDATE = 2
 
 with_and_without_leases = pytest.mark.parametrize("has_leases", [True, False], ids=["leases", "no_leases"])
 
@@ -53,12 +46,12 @@ class Contest:
 def test_every_language_leads_again_after_every_fault(tmp_path, has_leases):
     with Cluster(tmp_path, has_leases, token="secret" if has_leases else None) as cluster:
         store = Store(cluster)
-        candidates = [HttpCandidate(cluster, name, command, [store]) for name, command in LEADERS.items()]
+        candidates = [HttpCandidate(cluster, "Java", JAVA_LEADER, [store])]
         candidates += [RustCandidate(cluster, store), PythonCandidate(cluster, "leader", [store])]
         contest = Contest([store], candidates, has_leases)
         faults = {candidate: itertools.cycle(candidate.faults) for candidate in candidates}
         terms = Counter()
-        # Candidates lead in turn, so about 7 rounds of 5 terms suffice.
+        # Candidates lead in turn, so about 7 rounds of 3 terms suffice.
         for _ in range(70):
             [leader] = contest.wait_for_holders("a leader")
             terms[leader] += 1
@@ -73,49 +66,26 @@ def test_every_language_leads_again_after_every_fault(tmp_path, has_leases):
         pytest.fail(f"a candidate stopped leading: { {candidate.name: terms[candidate] for candidate in candidates} }")
 
 
-@with_and_without_leases
-def test_shards_move_and_return_after_every_fault(tmp_path, has_leases):
-    with Cluster(tmp_path, has_leases, token="secret" if has_leases else None) as cluster:
-        stores = [Store(cluster) for _ in range(3 * SHARDS_PER_CANDIDATE)]
-        node, other = (HttpCandidate(cluster, "Node", ["node", EXAMPLES / "shards.mjs"], stores) for _ in range(2))
-        python = PythonCandidate(cluster, "shards", stores)
-        contest = Contest(stores, [node, other, python], has_leases)
-
-        def wait_for_balance():
-            even = dict.fromkeys(contest.candidates, SHARDS_PER_CANDIDATE)
-            return contest.wait_for_holders("an even balance", lambda holders: Counter(holders) == even)
-
-        owners = wait_for_balance()
-        for victim, fault in [(candidate, name) for candidate in (node, python) for name in candidate.faults]:
-            victim.process.skip_output()
-            contest.inject(victim, fault, owners)
-            if fault == "drain":
-                for shard in (shard for shard, owner in enumerate(owners) if owner is victim):
-                    victim.process.wait_for_output(f"^released shard {shard}$")
-            owners = wait_for_balance()
-
-
 def test_client_that_ignores_its_deadline_fails_the_check(tmp_path):
-    source = (EXAMPLES / "leader.mjs").read_text()
-    faulty = tmp_path / "faulty.mjs"
+    source = (EXAMPLES / "Leader.java").read_text()
+    faulty = tmp_path / "Leader.java"
     # A renewal that times out would end the work before the lease does, so the faulty client lacks that timeout too.
-    safeguards = ["if (isValid()) ", " = AbortSignal.timeout(2000)"]
+    safeguards = ["if (isValid) ", "if (timeout != null) request.timeout(timeout);"]
     for safeguard in safeguards:
         assert safeguard in source
         source = source.replace(safeguard, "")
     faulty.write_text(source)
     with Cluster(tmp_path, has_leases=True) as cluster:
         store = Store(cluster)
-        candidates = [HttpCandidate(cluster, "Node", ["node", faulty], [store]) for _ in range(2)]
+        candidates = [HttpCandidate(cluster, "Java", ["java", faulty], [store]) for _ in range(2)]
         contest = Contest([store], candidates, has_leases=True)
         [leader] = contest.wait_for_holders("a leader")
-        with pytest.raises(AssertionError, match="overlap: .* by Node"):
+        with pytest.raises(AssertionError, match="overlap: .* by Java"):
             contest.inject(leader, "pause peer", [leader])
 
 
-def test_examples_print_why_the_peer_rejects_them(tmp_path):
+def test_example_prints_why_the_peer_rejects_it(tmp_path):
     with Cluster(tmp_path, has_leases=False, token="secret") as cluster:
         url = f"http://127.0.0.1:{cluster.start_peer()[1]}"
-        for command in [*LEADERS.values(), ["node", EXAMPLES / "shards.mjs"]]:
-            client = cluster.start("client", *command, url, Store(cluster).address, PEER_TOKEN="wrong")
-            client.wait_for_output('"detail":"[^"]*token')
+        client = cluster.start("client", *JAVA_LEADER, url, Store(cluster).address, PEER_TOKEN="wrong")
+        client.wait_for_output('"detail":"[^"]*token')

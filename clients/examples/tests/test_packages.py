@@ -23,6 +23,19 @@ from test_faults import Contest
 every_language = pytest.mark.parametrize("language", packages.LANGUAGES)
 every_set_up = pytest.mark.parametrize(("has_leases", "uses_socket"), [(True, True), (True, False), (False, False)])
 
+IDLE_SHARDS = """
+import { subscribe } from 'node:diagnostics_channel';
+import { once } from 'node:events';
+import { Client } from 'coterie';
+
+subscribe('http.client.request.start', ({ request }) => console.log(request.path));
+await new Client({ peer: process.argv[2] }).ownShards('writers', 1024, async ({ shard, signal }) => {
+  console.log(`started ${shard}`);
+  if (!signal.aborted) await once(signal, 'abort');
+  console.log(`returned ${shard}`);
+});
+"""
+
 
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory):
@@ -91,7 +104,7 @@ def test_shards_move_and_return_after_every_fault(tmp_path, installed, has_lease
             for name, it in installed.items()
         ]
         contest = Contest(stores, [*workers, PythonCandidate(cluster, "shards", stores)], has_leases)
-        for victim in workers:
+        for victim in contest.candidates:
             for fault in victim.faults:
                 contest.inject(victim, fault, wait_for_balance(contest))
         wait_for_balance(contest)
@@ -194,6 +207,31 @@ def test_failure_moves_only_its_own_shard(tmp_path, language, worker, failure):
         printed = victim.process.output()
         assert "broken" in printed and f"returned {healthy}" not in printed and "retrying" not in printed
         assert "its work has failed" in history(cluster)
+
+
+@every_language
+def test_peer_names_a_shard_that_keeps_failing(tmp_path, worker):
+    with Cluster(tmp_path, has_leases=False) as cluster:
+        peer, _ = cluster.start_peer("--socket", "peer.sock")
+        control(cluster.start("client", *worker, "shards", "peer.sock", Store(cluster).address), "fail-0")
+        peer.wait_for_output("SHARD_FAILING")
+
+
+def test_two_node_workers_balance_1024_shards(tmp_path, installed):
+    script = installed["Node"]["worker"][1].with_name("idle_shards.mjs")
+    script.write_text(IDLE_SHARDS)
+
+    def shards(process, verb):
+        return set(re.findall(rf"^{verb} (\d+)\n", process.output(), re.MULTILINE))
+
+    with Cluster(tmp_path, has_leases=False) as cluster:
+        first = HttpCandidate(cluster, "Node", ["node", script], [], uses_socket=True).process
+        wait_until("all shards", lambda: len(shards(first, "started")) == 1024)
+        second = HttpCandidate(cluster, "Node", ["node", script], [], uses_socket=True).process
+        wait_until("half of the shards", lambda: len(shards(second, "started")) == 512)
+        assert shards(first, "returned") == shards(second, "started")
+        assert "retrying" not in first.output() + second.output()
+        assert 0 < first.output().count("/release\n") < 128
 
 
 @every_language
