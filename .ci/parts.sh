@@ -62,6 +62,20 @@ build_release() {
   install -D target/releases/optimized/coterie "$program"
 }
 
+# unpack_servers PACKAGE...: unpacks Debian packages into target/peers, because installing them would start a server.
+unpack_servers() {
+  mkdir -p target/peers
+  as_root flock --close /run/lock/coterie-ci apt-get update -qq
+  (cd target/peers && apt-get download -qq "$@" && for package in ./*.deb; do dpkg -x "$package" .; done)
+}
+
+# measure_slow_links OPTION...: runs one slow point of every case of the benchmark `slow`.
+measure_slow_links() {
+  local slow=(target/optimized/benchmark slow --allow-slow --jobs 6 "$@")
+  "${slow[@]}" --cases leader,follower,seeds,peers,entries,snapshot --round-trips 400 --rates 256
+  "${slow[@]}" --cases site,realistic-site --rates 10000 --append
+}
+
 install_packaging_tools() {
   install_debian dpkg-dev lintian
   PATH=$PWD/target/cargo-tools/bin:$PATH
@@ -142,6 +156,34 @@ run_parts() {
     echo "$part $result $commit $((SECONDS - started))" >>"$RESULTS"
     [ $result = passed ] || tail --verbose --lines 100 "target/parts/$part.txt"
   done
+}
+
+jobs_started=()
+
+# start_job COMMAND...: runs a command in the background. Job control gives it a process group for `stop_jobs`.
+start_job() {
+  set -m
+  ("$@") </dev/null &
+  jobs_started+=("$!")
+  set +m
+}
+
+wait_for_jobs() {
+  while [ ${#jobs_started[@]} -gt 0 ]; do
+    wait "${jobs_started[0]}" || fail "a background job has failed; its output is above"
+    jobs_started=("${jobs_started[@]:1}")
+  done
+}
+
+stop_jobs() {
+  local job
+  for job in "${jobs_started[@]}"; do kill -- "-$job" 2>/dev/null || true; done
+}
+
+# at_lowest_priority COMMAND...: lowers the priority of this job, and runs the command.
+at_lowest_priority() {
+  renice -n 19 -p "$BASHPID" >/dev/null
+  "$@"
 }
 
 # Prints the last result of every part, and fails unless each selected one has passed.
