@@ -34,7 +34,7 @@ fn leader() -> Seed {
     registry.set_voter_sets(0, vec![[SeedId(0), SeedId(1)].into()]);
     let record = |n: u64| (SeedId(n), SeedRecord { address: name(n), directory_id: Some(n + 1), key: None });
     let bootstrap = Body::Bootstrap { cluster: ClusterId([1; 16]), seeds: [record(0), record(1)].into() };
-    registry.apply(1, &Entry::new(bootstrap));
+    registry.apply(1, &Entry { version: Version::LATEST, ..Entry::new(bootstrap) });
     for number in 0..3 {
         let address = id(number).address;
         let run_id = RunId(1);
@@ -70,6 +70,8 @@ fn leader() -> Seed {
         },
     );
     seed.step(at(0), Input::Leader { leader: Some(SeedId(0)), term: 1 });
+    let message = Message::Versions(coterie_common::Build::own(Version::LATEST));
+    seed.step(at(0), Input::Session { session: SessionId(1), wire: Wire::Native, message });
     seed.step(at(0), from_session(SessionMessage::Cluster(Some(ClusterId([1; 16])))));
     seed.step(at(0), from_session(SessionMessage::Open { member: id(0), run_id: RunId(1), epoch: Epoch(4) }));
     seed

@@ -49,7 +49,7 @@ impl Commit {
     pub fn version(&self) -> Version {
         match &self.payload {
             Payload::Entry(entry) => entry.version,
-            Payload::Seeds(_) | Payload::Blank => Version::FIRST,
+            Payload::Seeds(_) | Payload::Blank => Version::default(),
         }
     }
 }

@@ -46,7 +46,7 @@ pub(super) fn entry_digest(store: &Store, index: u64) -> EntryDigest {
 }
 
 /// Returns whether the `leader` has another entry in place of `committed`, or none. Asks until the leader answers.
-/// Returns `None` if it no longer leads, or runs an older release.
+/// Returns `None` if it no longer leads.
 ///
 /// A voter that has lost its vote can elect a second leader in one term. Different entries then have the same ID.
 pub(super) async fn has_other_entry(

@@ -1,7 +1,7 @@
 //! Calls to the other seeds, and what their answers show: which seeds are in contact, and how far away they are.
 //!
 //! Each seed pings the others on its Raft connections. The receiver answers without openraft, so a round trip includes
-//! queues and scheduling delays, but no disk. An older seed answers that it cannot decode the ping, which serves as well.
+//! queues and scheduling delays, but no disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -208,11 +208,10 @@ impl Links {
         })
     }
 
-    /// Returns the time that `seed` would need for a commit. For an older seed, its distance from this one is the estimate.
+    /// Returns the time that `seed` would need for a commit. Until it has reported that, its distance from this one is the estimate.
     pub(super) fn commit_time(&self, seed: SeedId) -> Duration {
         let link = self.state().links.get(&seed).copied().unwrap_or_default();
-        // A seed of 0.3.0 sends no report, and that of 0.4.0 can be 16 s old. A seed beside this one is hardly nearer to a
-        // quorum.
+        // The report can be outdated. A seed beside this one is hardly nearer to a quorum.
         let at_least = self.quorum_round_trip(None).unwrap_or_default().saturating_sub(link.round_trip());
         link.quorum_round_trip.unwrap_or(link.round_trip()).max(at_least)
     }
@@ -351,7 +350,7 @@ mod tests {
         };
         let far = (80, Some(1));
         assert_eq!(commit_times(&[(1, Some(1)), far, far, far]), [79, 1], "an outdated report");
-        assert_eq!(commit_times(&[(1, None), far, far, far]), [79, 1], "an older seed");
+        assert_eq!(commit_times(&[(1, None), far, far, far]), [79, 1], "no report yet");
         assert_eq!(commit_times(&[(40, Some(40)), far, far, far]), [40, 1], "a seed halfway");
         assert_eq!(commit_times(&[(1, Some(1)), (80, Some(80))]), [1, 80], "a quorum of two neighbours");
     }

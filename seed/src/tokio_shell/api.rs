@@ -11,7 +11,7 @@ use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::state::record::Topic;
 use coterie_common::wire::message::SessionMessage;
-use coterie_common::{Build, Catalog, EventLine, Feature, KnownLeaders, Rejection, Token, Version};
+use coterie_common::{Build, Catalog, EventLine, KnownLeaders, Rejection, Token, Version};
 use coterie_integrations::{KnownMembers, KnownTopic, Metric, NodeFuture, SeedTopics, follow_seed};
 use tokio::sync::watch;
 
@@ -91,7 +91,6 @@ impl coterie_integrations::NodeApi for SeedApi {
                 metrics.extend(shard_group_gauges(&groups, session.failures(), &verdicts));
             }
             if auth.is_secure()
-                && session.supports(Feature::RestrictedTokens)
                 && let Ok(tokens) = request_tokens(&mut session).await
                 && let Some(keys) = handle.seed_keys().await
             {

@@ -161,7 +161,8 @@ pub(super) fn capacity_gauges(capacity: &Capacity) -> [Metric; 4] {
                 `tag_pool_bytes`, `instances` or `instance_bytes`";
     let limit = "Amount of each `resource` beyond which the seeds reject requests";
     let readers = "Number of sessions of members that read services, and so get each withdrawal at once";
-    let large = "1 if an operator has enabled large views, otherwise 0";
+    let large =
+        "1 if the log has enabled large views, which a leader of this release does by itself, otherwise 0";
     [
         Metric::gauge_family("capacity_used", used, series(|it| it.used)),
         Metric::gauge_family("capacity_limit", limit, series(|it| it.limit)),

@@ -19,7 +19,7 @@ const EXPIRY_SERIES_MAX: usize = 256;
 /// The maximum number of tokens that have series for their quotas.
 const TOKENS_WITH_QUOTA_SERIES_MAX: usize = 64;
 
-/// Requests the tokens that a seed knows. The seed must support the fifth version.
+/// Requests the tokens that a seed knows.
 pub async fn request_tokens(session: &mut Observer) -> Result<Vec<TokenSummary>, Failure> {
     let (mut tokens, mut renewals) = (Vec::<TokenSummary>::new(), BTreeMap::new());
     let mut kept = BTreeSet::new();
@@ -70,7 +70,7 @@ pub fn holder_count(token: &TokenSummary) -> usize {
 /// Returns whether a workload or a reader depends on the validity of `token` at the time `now`.
 ///
 /// A token readmits its known addresses even after its expiry. The members of one without uses left therefore lose
-/// nothing. Below cluster version 5 the seeds record no limit. A token with a recorded use is then assumed to have none
+/// nothing. The record of an old log has no limit. A token with a recorded use is then assumed to have none
 /// left, as with the default of one use.
 pub fn is_in_use(token: &TokenSummary, now: Timestamp) -> bool {
     let is_read = token.last_read.is_some_and(|at| now.since(at) <= IN_USE_AFTER_READ);

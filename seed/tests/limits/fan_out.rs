@@ -29,13 +29,12 @@ struct Fleet {
 impl Fleet {
     /// The first `readers` members read services.
     fn new(members: usize, readers: usize) -> Self {
-        let mut registry = registry(members, 20);
-        registry.apply(registry.applied() + 1, &Entry::new(Body::Upgrade(Version::FIFTH)));
+        let registry = registry(members, 20);
         let mut fleet = Fleet { seed: leader(registry), sent: Vec::new(), stalled: BTreeSet::new() };
         fleet.set_health(true);
         fleet.advance(1_000 * MS);
         for number in 0..members {
-            fleet.open(number, Version::FIFTH);
+            fleet.open(number);
             report(&mut fleet.seed, number as u64, number, 0..0);
             fleet.send(number, Message::Session(SessionMessage::ReadsServices(number < readers)));
         }
@@ -43,8 +42,8 @@ impl Fleet {
         fleet
     }
 
-    fn open(&mut self, session: usize, version: Version) {
-        self.send(session, Message::Versions(Build::own(version)));
+    fn open(&mut self, session: usize) {
+        self.send(session, Message::Versions(Build::own(Version::LATEST)));
     }
 
     fn send(&mut self, session: usize, message: Message) {
@@ -189,7 +188,7 @@ fn groups_take_turns_within_one_ping_interval() {
     let mut sent = fleet.take();
     assert_eq!(sent.pop().unwrap().1, SessionMessage::PingEvery(2_000 * MS));
     assert_eq!(sent.pop().unwrap().1, SessionMessage::Leads(true));
-    assert_eq!(sent.pop().unwrap().1, SessionMessage::ClusterVersion(Version::FIFTH));
+    assert_eq!(sent.pop().unwrap().1, SessionMessage::ClusterVersion(Version::LATEST));
     assert_eq!(sent.len(), 1, "only one group gets the join at once");
     fleet.advance(2_000 * MS);
     sent.extend(fleet.take().into_iter().filter(|(_, message)| !matches!(message, SessionMessage::Dial(_))));
@@ -230,11 +229,9 @@ fn waiting_sessions_get_their_changes_before_the_seed_drops_them() {
 }
 
 #[test]
-fn only_current_members_get_changes_without_tags() {
+fn only_members_get_changes_without_tags() {
     let mut fleet = Fleet::new(1, 1);
-    fleet.open(1, Version::FOURTH);
-    report(&mut fleet.seed, 1, 0, 0..0);
-    fleet.open(2, Version::FIFTH);
+    fleet.open(2);
     fleet.send(2, Message::Session(SessionMessage::Observe { linearizable: false }));
     let view = fleet.seed.registry().view();
     fleet.set_health(false);
@@ -247,11 +244,11 @@ fn only_current_members_get_changes_without_tags() {
     else {
         panic!("{sent:?}")
     };
-    assert_eq!((&current[..], &others[..]), (&[SessionId(0)][..], &[SessionId(1), SessionId(2)][..]));
+    assert_eq!((&current[..], &others[..]), (&[SessionId(0)][..], &[SessionId(2)][..]));
     std::assert_matches!(compact[..], [CompactChange::SameTags { .. }]);
     assert_eq!(CompactChange::expand(compact.clone(), &view).unwrap(), *changes);
     fleet.set_tag("new".to_owned());
-    assert_eq!(fleet.take_pushes(), [3], "new tags go to all in full");
+    assert_eq!(fleet.take_pushes(), [2], "new tags go to all in full");
 }
 
 #[test]
@@ -259,7 +256,7 @@ fn admissions_share_a_catalog_in_a_large_cluster() {
     let mut fleet = Fleet::new(2_000, 0);
     // A repeated registration needs no ballot.
     for number in 1..=6 {
-        fleet.register(number, Version::FIFTH);
+        fleet.register(number);
     }
     let answers = |fleet: &mut Fleet| -> Vec<String> {
         let describe = |(to, message): (Vec<SessionId>, _)| match message {
@@ -295,8 +292,8 @@ impl Fleet {
     }
 
     /// Repeats the registration of member `number` on the new session `5_000 + number`.
-    fn register(&mut self, number: usize, version: Version) {
-        self.open(5_000 + number, version);
+    fn register(&mut self, number: usize) {
+        self.open(5_000 + number);
         self.send(5_000 + number, Message::Session(SessionMessage::Register(joiner(number, 20))));
     }
 
@@ -311,21 +308,19 @@ impl Fleet {
 fn admissions_share_the_compression_of_a_long_view() {
     for (bytes, expected) in [(200_000, &[1, 4][..]), (70_000, &[1; 5])] {
         let mut fleet = Fleet::with_view_of(bytes);
-        (1..=5).for_each(|number| fleet.register(number, Version::SEVENTH));
+        (1..=5).for_each(|number| fleet.register(number));
         fleet.advance(15 * MS);
         assert_eq!(fleet.take_catalogs(), expected, "{bytes}");
     }
 }
 
 #[test]
-fn older_joiner_and_rejoiner_wait_for_no_compression() {
+fn rejoiner_waits_for_no_compression() {
     let mut fleet = Fleet::with_view_of(200_000);
-    (1..=3).for_each(|number| fleet.register(number, Version::SEVENTH));
-    assert_eq!(fleet.take_catalogs(), [1]);
-    fleet.register(4, Version::SIXTH);
+    (1..=3).for_each(|number| fleet.register(number));
     assert_eq!(fleet.take_catalogs(), [1]);
 
-    fleet.open(5_005, Version::SEVENTH);
+    fleet.open(5_005);
     let fetch = TransferMessage::Fetch(Some(fleet.seed.registry().epoch()));
     for message in [
         SessionMessage::Transfer(TransferMessage::Hold),
@@ -349,7 +344,7 @@ fn older_joiner_and_rejoiner_wait_for_no_compression() {
 fn pause_between_single_joiners_does_not_grow() {
     let mut fleet = Fleet::with_view_of(200_000);
     for number in 1..=8 {
-        fleet.register(number, Version::SEVENTH);
+        fleet.register(number);
         fleet.advance(15 * MS);
         assert_eq!(fleet.take_catalogs(), [1], "{number}");
     }
@@ -359,7 +354,7 @@ fn pause_between_single_joiners_does_not_grow() {
 fn full_batch_of_admissions_does_not_wait() {
     let mut fleet = Fleet::new(2_000, 0);
     let mut admissions_after = |number| {
-        fleet.register(number, Version::FIFTH);
+        fleet.register(number);
         let sent = fleet.take();
         sent.iter()
             .filter(|(_, it)| matches!(it, SessionMessage::Registered(Registration::Admitted { .. })))

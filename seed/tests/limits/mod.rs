@@ -14,15 +14,15 @@ use std::time::Duration;
 
 use coterie_common::base::limits::{
     ABSENCE_GRACE, ALL_TAGS_BYTES_MAX, BALLOTS_MAX, DEATHS_PER_ENTRY_MAX, FORWARDED_MAX, HINTS_PER_SECOND,
-    JOINERS_PROBED_MAX, JSON_PEER_LIST_MAX, MEMBERS_MAX, REQUESTS_PER_SECOND, SEEDS_MAX, TAG_ALLOWANCE_BYTES,
-    TAG_BYTES_MAX, TAG_POOL_BYTES, VIA_BYTES_MAX,
+    JSON_PEER_LIST_MAX, MEMBERS_MAX, REQUESTS_PER_SECOND, SEEDS_MAX, TAG_ALLOWANCE_BYTES, TAG_BYTES_MAX,
+    TAG_POOL_BYTES, VIA_BYTES_MAX,
 };
 use coterie_common::wire::message::{
     Answer, BallotId, Cause, ClusterId, DeathReport, Joiner, OwnAction, OwnRequest, SeedChange, SeedId,
     SeedRecord, SessionMessage, Subject, Vote,
 };
 use coterie_common::{
-    Address, Epoch, Finding, HostEvidence, Incarnation, Instant, MemberId, Message, ProbeTarget,
+    Address, Build, Epoch, Finding, HostEvidence, Incarnation, Instant, MemberId, Message, ProbeTarget,
     RejectReason, RunId, SecretKey, Tags, Timeouts, Timestamp, Version, Wire,
 };
 use coterie_seed::core::entry::Body;
@@ -58,7 +58,7 @@ fn bootstrapped(seeds: u64) -> Registry {
         )
     };
     let bootstrap = Body::Bootstrap { cluster: ClusterId([1; 16]), seeds: (0..seeds).map(record).collect() };
-    registry.apply(1, &Entry::new(bootstrap));
+    registry.apply(1, &Entry { version: Version::LATEST, ..Entry::new(bootstrap) });
     registry
 }
 
@@ -109,6 +109,24 @@ fn leader_with(registry: Registry, timeouts: Timeouts) -> Seed {
     seed
 }
 
+/// Passes `message` on a session, whose client states this release's versions if it is native.
+fn on_session(
+    seed: &mut Seed,
+    now: Instant,
+    session: u64,
+    wire: Wire,
+    message: SessionMessage,
+) -> Vec<Effect> {
+    let session = SessionId(session);
+    if wire == Wire::Native {
+        seed.step(
+            now,
+            Input::Session { session, wire, message: Message::Versions(Build::own(Version::LATEST)) },
+        );
+    }
+    seed.step(now, Input::Session { session, wire, message: Message::Session(message) })
+}
+
 fn register(seed: &mut Seed, request: u64, joiner: Joiner) -> Option<Answer> {
     let effects = seed.step(Instant::START, Input::Register { request, joiner });
     effects.into_iter().find_map(|effect| match effect {
@@ -155,7 +173,7 @@ fn full_cluster_accepts_only_replacements() {
 fn tags_are_limited_per_member_and_total() {
     let mut seed = leader(registry(ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX, TAG_BYTES_MAX - 2));
     assert_limit(register(&mut seed, 1, joiner(5_000, TAG_BYTES_MAX + 1)), TAG_BYTES_MAX);
-    assert_limit(register(&mut seed, 2, joiner(5_001, 200)), ALL_TAGS_BYTES_MAX);
+    assert_limit(register(&mut seed, 2, joiner(5_001, TAG_BYTES_MAX)), TAG_POOL_BYTES);
     assert_eq!(register(&mut seed, 3, joiner(5_002, 0)), None, "a joiner without tags is accepted");
 }
 
@@ -185,10 +203,7 @@ fn report(seed: &mut Seed, session: u64, reporter: usize, dead: std::ops::Range<
     messages.extend(dead.map(|number| SessionMessage::Report(broken_link_report(number))));
     let mut probed = Vec::new();
     for message in messages {
-        let session = SessionId(session);
-        let wire = Wire::Native;
-        let input = Input::Session { session, wire, message: Message::Session(message) };
-        for effect in seed.step(seed.now(), input) {
+        for effect in on_session(seed, seed.now(), session, Wire::Native, message) {
             if let Effect::Probe(order) = effect {
                 probed.push(order.target());
             }
@@ -324,8 +339,7 @@ fn seed_over_limit_is_rejected() {
 }
 
 fn send(seed: &mut Seed, wire: Wire, message: SessionMessage) -> Vec<Effect> {
-    let session = SessionId(1);
-    seed.step(Instant::START, Input::Session { session, wire, message: Message::Session(message) })
+    on_session(seed, Instant::START, 1, wire, message)
 }
 
 #[test]
@@ -405,23 +419,9 @@ fn oversized_observer_name_is_rejected() {
     assert!(effects.iter().any(is_rejection), "{effects:?}");
 }
 
-/// Each voter counts only the tags of admitted members, so concurrent joiners could exceed the limit together.
-#[test]
-fn concurrent_joiners_respect_total_tag_limit() {
-    let mut seed = leader(registry(0, 0));
-    let max = ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX;
-    assert!(max < JOINERS_PROBED_MAX.get(), "all joiners are proposed at once");
-    for number in 0..max {
-        assert_eq!(register(&mut seed, number as u64, joiner(number, TAG_BYTES_MAX)), None);
-    }
-    assert_limit(register(&mut seed, 9_999, joiner(max, TAG_BYTES_MAX)), ALL_TAGS_BYTES_MAX);
-    assert_eq!(register(&mut seed, 10_000, joiner(max, 0)), None, "a joiner without tags is accepted");
-}
-
 #[test]
 fn voter_checks_the_pool_and_warns_that_it_is_full() {
-    let mut registry = registry(ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX, TAG_BYTES_MAX);
-    registry.apply(registry.applied() + 1, &Entry::new(Body::Upgrade(Version::FIFTH)));
+    let registry = registry(ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX, TAG_BYTES_MAX);
     let mut seed = leader(registry);
     assert_limit(register(&mut seed, 1, joiner(5_000, TAG_BYTES_MAX)), TAG_POOL_BYTES);
     for number in 5_001..5_050 {

@@ -7,7 +7,8 @@ use coterie_common::wire::message::{
     BallotId, Cause, ClusterId, DeathReport, SeedId, SeedRecord, SessionMessage, Subject, Vote,
 };
 use coterie_common::{
-    Event, Finding, HostEvidence, Incarnation, Instant, Message, RunId, Timeouts, Timestamp, Version, Wire,
+    Build, Event, Finding, HostEvidence, Incarnation, Instant, Message, RunId, Timeouts, Timestamp, Version,
+    Wire,
 };
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
@@ -35,7 +36,7 @@ pub(super) fn registry(members: usize) -> Registry {
     let record =
         |id| (SeedId(id), SeedRecord { address: address(id), directory_id: Some(id + 1), key: None });
     let bootstrap = Body::Bootstrap { cluster: ClusterId([1; 16]), seeds: (0..3).map(record).collect() };
-    registry.apply(1, &Entry::new(bootstrap));
+    registry.apply(1, &Entry { version: Version::LATEST, ..Entry::new(bootstrap) });
     for number in 0..members {
         let joiner = joiner(number, 0);
         let ballot = BallotId { term: 1, number: number as u64 };
@@ -130,8 +131,9 @@ impl TwoSeeds {
 
     fn send(&mut self, at: usize, session: usize, message: SessionMessage) {
         let session = SessionId(session as u64);
-        let message = Message::Session(message);
-        self.step(at, Input::Session { session, wire: Wire::Native, message });
+        for message in [Message::Versions(Build::own(Version::LATEST)), Message::Session(message)] {
+            self.step(at, Input::Session { session, wire: Wire::Native, message });
+        }
     }
 }
 

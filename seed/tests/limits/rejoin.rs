@@ -38,9 +38,11 @@ fn start(registry: Registry, started: u64, lease: Duration) -> Seed {
 fn seconds_without_view(registry: Registry, started: u64, lease: Duration) -> u64 {
     let mut seed = start(registry, started, lease);
     let is_served = |tenth: &u64| {
-        let message = Message::Session(SessionMessage::Observe { linearizable: false });
-        let input = Input::Session { session: SessionId(*tenth), wire: Wire::Native, message };
-        let effects = seed.step(Instant::START + Duration::from_millis(tenth * 100), input);
+        let (now, observe) = (
+            Instant::START + Duration::from_millis(tenth * 100),
+            SessionMessage::Observe { linearizable: false },
+        );
+        let effects = on_session(&mut seed, now, *tenth, Wire::Native, observe);
         !effects.iter().any(|effect| matches!(effect, Effect::Close { .. }))
     };
     (0..1_000).find(is_served).unwrap() / 10

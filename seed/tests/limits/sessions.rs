@@ -8,7 +8,7 @@ use coterie_common::{Epoch, Instant, Message, Wire};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Effect, Input, Seed, SessionId};
 
-use super::{NONE, admission, apply, leader, leave, member, pushes, registry, report};
+use super::{NONE, admission, apply, leader, leave, member, on_session, pushes, registry, report, send};
 
 /// A removal is pushed at once, together with the joins that were waiting.
 #[test]
@@ -47,11 +47,7 @@ fn join_pushes_coalesce_with_many_sessions() {
 #[test]
 fn session_behind_history_gets_whole_view() {
     let mut seed = leader(registry(CHANGES_KEPT.get() + 2, 0));
-    let session = SessionId(1);
-    let mut ask = |epoch: u64| {
-        let message = Message::Session(SessionMessage::ChangesSince(Epoch(epoch)));
-        seed.step(Instant::START, Input::Session { session, wire: Wire::Native, message })
-    };
+    let mut ask = |epoch: u64| send(&mut seed, Wire::Native, SessionMessage::ChangesSince(Epoch(epoch)));
     let [Effect::Send { message: Message::Session(SessionMessage::Whole { roster, .. }), .. }] = &ask(2)[..]
     else {
         panic!("no whole view")
@@ -71,15 +67,12 @@ fn session_behind_history_gets_whole_view() {
 fn non_member_lists_share_rate_limit() {
     let mut seed = leader(registry(1_000, 0));
     let is_answered = |seed: &mut Seed, session: u64, ms: u64| {
-        let input = Input::Session {
-            session: SessionId(session),
-            wire: Wire::Native,
-            message: Message::Session(match session % 2 {
-                0 => SessionMessage::ListRequest { requester: None },
-                _ => SessionMessage::ChangesSince(Epoch(0)),
-            }),
+        let request = match session % 2 {
+            0 => SessionMessage::ListRequest { requester: None },
+            _ => SessionMessage::ChangesSince(Epoch(0)),
         };
-        let effects = seed.step(Instant::START + Duration::from_millis(ms), input);
+        let effects =
+            on_session(seed, Instant::START + Duration::from_millis(ms), session, Wire::Native, request);
         // A removed member requests changes as a non-member and then registers on the same session, so it must stay
         // open.
         assert!(

@@ -91,7 +91,7 @@ fn bootstrap(version: Version) -> Entry {
 }
 
 fn upgrade() -> Entry {
-    Entry::new(Body::Upgrade(Version::SECOND))
+    Entry::new(Body::Upgrade(Version::LATEST))
 }
 
 fn ordinary() -> Entry {
@@ -116,60 +116,56 @@ async fn install_snapshot(store: &Store, version: Version, index: u64) -> Machin
     machine
 }
 
+/// The version of release 0.1.0, whose stores have format 5.
+const FIRST: Version = Version(1);
+
 #[tokio::test]
-async fn format_rises_with_upgrade_entry() {
-    let (disk, mut store) = bootstrapped(Version::FIRST).await;
-    assert_eq!(disk.format().await, 5);
-    append(&mut store, 2, upgrade()).await;
-    assert_eq!(disk.format().await, 6);
-    append(&mut store, 3, ordinary()).await;
-    assert_eq!(disk.format().await, 6);
-    append(&mut store, 4, Entry::new(Body::Upgrade(Version::THIRD))).await;
-    assert_eq!(disk.format().await, 7);
-    append(&mut store, 5, Entry::new(Body::Upgrade(Version::FOURTH))).await;
-    assert_eq!(disk.format().await, 8);
+async fn format_rises_only_with_upgrade_entry() {
+    let (disk, mut store) = bootstrapped(Version::OLDEST).await;
+    append(&mut store, 2, ordinary()).await;
+    assert_eq!(disk.format().await, 12);
+    append(&mut store, 3, upgrade()).await;
+    assert_eq!(disk.format().await, 13);
+    append(&mut store, 4, ordinary()).await;
+    assert_eq!(disk.format().await, 13);
 }
 
 #[tokio::test]
-async fn format_rises_with_bootstrap_at_second_version() {
-    let (disk, _store) = bootstrapped(Version::SECOND).await;
-    assert_eq!(disk.format().await, 6);
+async fn format_rises_with_bootstrap_at_latest_version() {
+    let (disk, _store) = bootstrapped(Version::LATEST).await;
+    assert_eq!(disk.format().await, 13);
 }
 
 #[tokio::test]
 async fn format_rises_with_received_snapshot() {
-    let (disk, store) = bootstrapped(Version::FIRST).await;
-    let mut machine = install_snapshot(&store, Version::FIRST, 5).await;
-    machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
-    assert_eq!(disk.format().await, 5);
-    install_snapshot(&store, Version::SECOND, 9).await;
-    assert_eq!(disk.format().await, 6);
+    let (disk, store) = bootstrapped(Version::OLDEST).await;
+    let mut machine = install_snapshot(&store, Version::OLDEST, 5).await;
+    machine.try_create_snapshot_builder(false).await.unwrap().build_snapshot().await.unwrap();
+    assert_eq!(disk.format().await, 12);
+    install_snapshot(&store, Version::LATEST, 9).await;
+    assert_eq!(disk.format().await, 13);
 }
 
 #[tokio::test]
 async fn format_falls_when_uncommitted_upgrade_is_truncated() {
-    let (disk, mut store) = bootstrapped(Version::FIRST).await;
-    append(&mut store, 2, upgrade()).await;
-    append(&mut store, 3, upgrade()).await;
-    store.truncate_after(Some(log_id(2))).await.unwrap();
-    assert_eq!(disk.format().await, 6, "one upgrade entry remains");
-    store.truncate_after(Some(log_id(1))).await.unwrap();
-    assert_eq!(disk.format().await, 5);
+    for (from, to, formats) in
+        [(Version::OLDEST, Version::LATEST, [12, 13]), (FIRST, Version::OLDEST, [5, 12])]
+    {
+        let (disk, mut store) = bootstrapped(from).await;
+        append(&mut store, 2, Entry::new(Body::Upgrade(to))).await;
+        append(&mut store, 3, Entry::new(Body::Upgrade(to))).await;
+        store.truncate_after(Some(log_id(2))).await.unwrap();
+        assert_eq!(disk.format().await, formats[1], "one upgrade entry remains");
+        store.truncate_after(Some(log_id(1))).await.unwrap();
+        assert_eq!(disk.format().await, formats[0]);
+    }
 }
 
 /// A former leader may hold an upgrade that the cluster never committed. If it lags far, a snapshot replaces its log.
 #[tokio::test]
 async fn format_follows_snapshot_that_replaces_upgrade_entry() {
-    for (version, format) in [
-        (Version::FIRST, 5),
-        (Version::SECOND, 6),
-        (Version::THIRD, 7),
-        (Version::FOURTH, 8),
-        (Version::FIFTH, 9),
-        (Version::SIXTH, 10),
-        (Version::SEVENTH, 11),
-    ] {
-        let (disk, mut store) = bootstrapped(Version::FIRST).await;
+    for (version, format) in [(Version::OLDEST, 12), (Version::LATEST, 13)] {
+        let (disk, mut store) = bootstrapped(Version::OLDEST).await;
         append(&mut store, 2, upgrade()).await;
         install_snapshot(&store, version, 9).await;
         store.purge(log_id(9)).await.unwrap();
@@ -177,13 +173,30 @@ async fn format_follows_snapshot_that_replaces_upgrade_entry() {
     }
 }
 
+/// A leader sends the snapshot that an earlier release has written, and the receiver must not write another of that version.
 #[tokio::test]
-async fn forced_new_cluster_keeps_version_and_format() {
-    for (entry, version, format) in [(ordinary(), Version::FIRST, 5), (upgrade(), Version::SECOND, 6)] {
-        let (disk, mut store) = bootstrapped(Version::FIRST).await;
-        append(&mut store, 2, entry).await;
+async fn outdated_snapshot_is_stored_as_it_is_and_not_repeated() {
+    let (disk, store) = bootstrapped(FIRST).await;
+    let mut machine = Machine::new(spawn_registry_owner(&store).0, store.clone()).unwrap();
+    machine
+        .install_snapshot(&snapshot_up_to(8), crate::stored::released_snapshot("registry.txt"))
+        .await
+        .unwrap();
+    assert!(machine.try_create_snapshot_builder(true).await.is_none());
+    assert_eq!(disk.format().await, 5);
+}
+
+#[tokio::test]
+async fn forced_new_cluster_has_at_least_the_oldest_version_and_large_views() {
+    for (before, version, format) in [
+        (FIRST, Version::OLDEST, 12),
+        (Version::OLDEST, Version::OLDEST, 12),
+        (Version::LATEST, Version::LATEST, 13),
+    ] {
+        let (disk, store) = bootstrapped(before).await;
         store.force_new_cluster(ADDRESS, 78, coterie_common::Timestamp::default()).unwrap();
-        assert_eq!(store.snapshot().unwrap().unwrap().version(), version);
+        let registry = store.snapshot().unwrap().unwrap();
+        assert_eq!((registry.version(), registry.has_large_views()), (version, true));
         assert_eq!(disk.format().await, format);
     }
 }

@@ -53,7 +53,8 @@ fn eighth_version_registry() -> Registry {
         Entry::new(death(dead)).with_exits(&[(dead, Witness::Peer(renewing.address))].into()),
     ];
     for (index, entry) in (first..).zip(entries) {
-        let outcome = registry.apply(index, &entry.with_timestamp(Timestamp::from_micros(index)));
+        let outcome =
+            apply_as_released(&mut registry, index, &entry.with_timestamp(Timestamp::from_micros(index)));
         assert!(!matches!(outcome.applied, Applied::Rejected(_)), "{index}: {outcome:?}");
     }
     let summary = |token: &Token| registry.tokens().into_iter().find(|it| it.id == token.id()).unwrap();

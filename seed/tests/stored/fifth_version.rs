@@ -37,7 +37,7 @@ fn record(member: MemberId, record: Record) -> Entry {
 
 /// The snapshot has scoped members, a registered instance, a shard group with requested releases, and large views.
 #[test]
-fn fifth_version_snapshot_encoding_is_unchanged() {
+fn fifth_version_snapshot_opens() {
     let mut registry = registry();
     let [second, scoped] =
         [(6005, 12), (6004, 11)].map(|(port, n)| MemberId { address: at(port), incarnation: Incarnation(n) });
@@ -57,7 +57,7 @@ fn fifth_version_snapshot_encoding_is_unchanged() {
     };
     let keys = registry.seeds().keys().zip(1..).map(|(id, n)| (*id, SecretKey::from_bytes([n; 32]).public()));
     let entries = [
-        Entry::new(Body::Upgrade(Version::FIFTH)),
+        Entry::new(Body::Upgrade(Version(5))),
         Entry::new(Body::Secure(keys.collect())),
         scoped_join(6004),
         scoped_join(6005),
@@ -69,15 +69,12 @@ fn fifth_version_snapshot_encoding_is_unchanged() {
         Entry::new(Body::LargeViews),
     ];
     for (index, entry) in (9..).zip(entries) {
-        let outcome = registry.apply(index, &entry);
+        let outcome = apply_as_released(&mut registry, index, &entry);
         assert!(!matches!(outcome.applied, Applied::Rejected(_)), "{index}: {outcome:?}");
     }
     assert_eq!(registry.registered_by(scoped).len(), 1);
     assert_eq!(registry.records().shard_groups().summaries(Timestamp::default())[0].releasing(), 2);
-    let bytes = to_bytes(&registry);
-    assert_eq!(from_trusted_bytes::<Registry>(&bytes).unwrap(), registry, "the registry round-trips");
-    let released = read_stored("registry-5.txt").replace('\n', "");
-    assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
+    assert_released_snapshot("registry-5.txt", &registry);
 }
 
 /// The only seed of a secure cluster with large views wrote the store in `format-9.redb`. A peer with a scoped token
@@ -88,7 +85,7 @@ async fn fifth_version_store_opens() {
     let directory = copy_of("format-9.redb");
     let mut store = Store::open(directory.path()).unwrap();
     let mut registry = store.snapshot().unwrap().unwrap();
-    assert!(registry.version() == Version::FIFTH && registry.is_secure() && registry.has_large_views());
+    assert!(registry.version() == Version(5) && registry.is_secure() && registry.has_large_views());
     let state = |registry: &Registry| {
         registry.verify();
         assert!(registry.members().all(|member| member.tags["team"] == "a"), "the scope fixes this tag");

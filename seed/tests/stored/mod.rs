@@ -25,7 +25,7 @@ use coterie_common::{
     Address, Advertisement, CampaignUpdate, Epoch, Finding, HostEvidence, Incarnation, MemberId, RunId,
     SecretKey, SeedKey, Service, ServiceUpdate, Timestamp, Token, Version, Wire,
 };
-use coterie_seed::core::entry::{Applied, Body, DeathRecord, ReachabilityRecord};
+use coterie_seed::core::entry::{Applied, Body, DeathRecord, Outcome, ReachabilityRecord};
 use coterie_seed::core::{Entry, Registry};
 use coterie_seed::raft::Store;
 use coterie_seed::raft::store::Identity;
@@ -110,8 +110,8 @@ fn entries() -> Vec<Entry> {
 
 /// Returns the entries that need the second cluster version.
 fn second_version_entries() -> Vec<Entry> {
-    let bootstrap = Entry { version: Version::SECOND, ..entries().remove(0) };
-    vec![bootstrap, Entry::new(Body::Upgrade(Version::SECOND))]
+    let bootstrap = Entry { version: Version(2), ..entries().remove(0) };
+    vec![bootstrap, Entry::new(Body::Upgrade(Version(2)))]
 }
 
 fn campaigns(member: MemberId, sequence: u64, campaigns: &[(u64, &str)]) -> Entry {
@@ -121,7 +121,7 @@ fn campaigns(member: MemberId, sequence: u64, campaigns: &[(u64, &str)]) -> Entr
 
 /// Returns the entries that need the third cluster version.
 fn third_version_entries() -> Vec<Entry> {
-    vec![Entry::new(Body::Upgrade(Version::THIRD)), campaigns(id(6001), 4, &[(1, "jobs"), (3, "backup")])]
+    vec![Entry::new(Body::Upgrade(Version(3))), campaigns(id(6001), 4, &[(1, "jobs"), (3, "backup")])]
 }
 
 fn services(member: MemberId, sequence: u64, is_draining: bool) -> Entry {
@@ -145,7 +145,7 @@ fn revocation_of_member_only(member: MemberId) -> Entry {
 /// Returns the entries that need the fourth cluster version.
 fn fourth_version_entries() -> Vec<Entry> {
     vec![
-        Entry::new(Body::Upgrade(Version::FOURTH)),
+        Entry::new(Body::Upgrade(Version(4))),
         services(id(6001), 4, true),
         revocation_of_member_only(id(6001)),
     ]
@@ -156,7 +156,7 @@ fn fifth_version_entries() -> Vec<Entry> {
     let (ballot, lapse) = (BallotId { term: 2, number: 5 }, Lapse { member: id(6001), sequence: 4 });
     let votes = vec![Vote::new(SeedId(1), ballot, Subject::Lapse(lapse), Finding::CannotProbe)];
     vec![
-        Entry::new(Body::Upgrade(Version::FIFTH)),
+        Entry::new(Body::Upgrade(Version(5))),
         Entry::new(Body::Lapse { ballot, lapse, votes }),
         Entry::new(Body::LargeViews),
     ]
@@ -179,6 +179,23 @@ fn sixth_version_entries() -> Vec<Entry> {
 
 fn read_stored(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name)).unwrap()
+}
+
+fn bytes_of(text: &str) -> Vec<u8> {
+    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()).collect()
+}
+
+pub(crate) fn released_snapshot(name: &str) -> Vec<u8> {
+    bytes_of(&read_stored(name).replace('\n', ""))
+}
+
+fn assert_released_snapshot(name: &str, expected: &Registry) {
+    assert_eq!(&from_trusted_bytes::<Registry>(&released_snapshot(name)).unwrap(), expected);
+}
+
+/// Applies `entry` as a release of the registry's version would have proposed it. A bootstrap starts at version 1.
+fn apply_as_released(registry: &mut Registry, index: u64, entry: &Entry) -> Outcome {
+    registry.apply(index, &Entry { version: entry.version.min(registry.version()), ..entry.clone() })
 }
 
 #[test]
@@ -210,6 +227,8 @@ fn entry_encoding_is_unchanged() {
     for (entry, line) in entries.iter().zip(released.lines()) {
         // The name is only a label: renaming a variant does not change the format.
         let (name, released_bytes) = line.split_once(' ').unwrap();
+        // The first byte is the version at which the release has proposed the entry.
+        let entry = &Entry { version: Version(bytes_of(released_bytes)[0]), ..entry.clone() };
         let bytes = to_bytes(entry);
         assert_eq!(hex(&bytes), released_bytes, "the released encoding of {name} has changed");
         assert_eq!(&from_trusted_bytes::<Entry>(&bytes).unwrap(), entry, "the entry round-trips");
@@ -277,49 +296,39 @@ fn registry() -> Registry {
     let mut registry = Registry::default();
     registry.set_voter_sets(0, vec![BTreeSet::from([SeedId(0)])]);
     for (index, body) in (1..).zip(bodies) {
-        let outcome = registry.apply(index, &Entry::new(body));
+        let outcome = apply_as_released(&mut registry, index, &Entry::new(body));
         assert!(!matches!(outcome.applied, Applied::Rejected(_)), "{index}: {outcome:?}");
     }
     registry
 }
 
 #[test]
-fn snapshot_encoding_is_unchanged() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/registry.txt");
-    let bytes = to_bytes(&registry());
-    assert_eq!(from_trusted_bytes::<Registry>(&bytes).unwrap(), registry(), "the registry round-trips");
-    let released = std::fs::read_to_string(path).unwrap().replace('\n', "");
-    assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
+fn first_version_snapshot_opens() {
+    assert_released_snapshot("registry.txt", &registry());
 }
 
 #[test]
-fn second_version_snapshot_encoding_is_unchanged() {
+fn second_version_snapshot_opens() {
     let mut registry = registry();
-    registry.apply(9, &Entry::new(Body::Upgrade(Version::SECOND)));
-    let bytes = to_bytes(&registry);
-    assert_eq!(from_trusted_bytes::<Registry>(&bytes).unwrap(), registry, "the registry round-trips");
-    let released = read_stored("registry-2.txt").replace('\n', "");
-    assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
+    apply_as_released(&mut registry, 9, &Entry::new(Body::Upgrade(Version(2))));
+    assert_released_snapshot("registry-2.txt", &registry);
 }
 
 #[test]
-fn third_version_snapshot_encoding_is_unchanged() {
+fn third_version_snapshot_opens() {
     let mut registry = registry();
     let member = MemberId { address: at(6001), incarnation: Incarnation(2) };
-    registry.apply(9, &Entry::new(Body::Upgrade(Version::THIRD)));
-    registry.apply(10, &campaigns(member, 1, &[(1, "jobs")]));
-    registry.apply(11, &campaigns(member, 4, &[(1, "jobs"), (3, "backup"), (4, "jobs")]));
+    apply_as_released(&mut registry, 9, &Entry::new(Body::Upgrade(Version(3))));
+    apply_as_released(&mut registry, 10, &campaigns(member, 1, &[(1, "jobs")]));
+    apply_as_released(&mut registry, 11, &campaigns(member, 4, &[(1, "jobs"), (3, "backup"), (4, "jobs")]));
     let tokens: Vec<u64> = registry.leaders().elections.values().map(|leader| leader.token).collect();
     assert_eq!(tokens, [11, 10]);
-    let bytes = to_bytes(&registry);
-    assert_eq!(from_trusted_bytes::<Registry>(&bytes).unwrap(), registry, "the registry round-trips");
-    let released = read_stored("registry-3.txt").replace('\n', "");
-    assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
+    assert_released_snapshot("registry-3.txt", &registry);
 }
 
 /// The snapshot has services, current and former addresses of a reusable token, and a barred address.
 #[test]
-fn fourth_version_snapshot_encoding_is_unchanged() {
+fn fourth_version_snapshot_opens() {
     let mut registry = registry();
     let member = |port, incarnation| MemberId { address: at(port), incarnation: Incarnation(incarnation) };
     let key = SecretKey::from_bytes([1; 32]);
@@ -332,7 +341,7 @@ fn fourth_version_snapshot_encoding_is_unchanged() {
     };
     let keys = registry.seeds().keys().zip(1..).map(|(id, n)| (*id, SecretKey::from_bytes([n; 32]).public()));
     let entries = [
-        Entry::new(Body::Upgrade(Version::FOURTH)),
+        Entry::new(Body::Upgrade(Version(4))),
         join(6004),
         join(6005),
         join(6006),
@@ -345,28 +354,12 @@ fn fourth_version_snapshot_encoding_is_unchanged() {
         revocation_of_member_only(member(6006, 12)),
     ];
     for (index, entry) in (9..).zip(entries) {
-        let outcome = registry.apply(index, &entry);
+        let outcome = apply_as_released(&mut registry, index, &entry);
         assert!(!matches!(outcome.applied, Applied::Rejected(_)), "{index}: {outcome:?}");
     }
     assert_eq!(registry.whole_catalog().unwrap().members.len(), 2);
     assert!(registry.check_bar(at(6006), Timestamp::default()).is_err());
-    let bytes = to_bytes(&registry);
-    assert_eq!(from_trusted_bytes::<Registry>(&bytes).unwrap(), registry, "the registry round-trips");
-    let released = read_stored("registry-4.txt").replace('\n', "");
-    assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
-}
-
-#[test]
-fn upgrade_to_fourth_version_keeps_the_state() {
-    let mut registry = registry();
-    let member = MemberId { address: at(6001), incarnation: Incarnation(2) };
-    registry.apply(9, &Entry::new(Body::Upgrade(Version::THIRD)));
-    registry.apply(10, &campaigns(member, 1, &[(1, "jobs")]));
-    let before = (registry.view(), registry.leaders());
-    registry.apply(11, &Entry::new(Body::Upgrade(Version::FOURTH)));
-    let restored: Registry = from_trusted_bytes(&to_bytes(&registry)).unwrap();
-    assert_eq!(restored, registry, "the registry round-trips");
-    assert_eq!((restored.version(), (restored.view(), restored.leaders())), (Version::FOURTH, before));
+    assert_released_snapshot("registry-4.txt", &registry);
 }
 
 fn copy_of(name: &str) -> tempfile::TempDir {
@@ -412,7 +405,7 @@ async fn second_version_store_opens() {
     let vote = store.read_vote().await.unwrap().unwrap();
     assert!(vote.leader_id.voted_for == identity.id.0 && vote.committed, "{vote}");
     let mut registry = store.snapshot().unwrap().unwrap();
-    assert_eq!((registry.version(), registry.members().len()), (Version::SECOND, 0));
+    assert_eq!((registry.version(), registry.members().len()), (Version(2), 0));
     let mut sizes = Vec::new();
     for entry in store.try_get_log_entries(..).await.unwrap() {
         if let EntryPayload::Normal(normal) = entry.payload {
@@ -431,7 +424,7 @@ async fn third_version_store_opens() {
     let directory = copy_of("format-7.redb");
     let mut store = Store::open(directory.path()).unwrap();
     let mut registry = store.snapshot().unwrap().unwrap();
-    assert_eq!(registry.version(), Version::THIRD);
+    assert_eq!(registry.version(), Version(3));
     assert!(registry.leaders_epoch() > Epoch(0), "the snapshot records the first election");
     let mut leads = Vec::new();
     for entry in store.try_get_log_entries(..).await.unwrap() {
@@ -451,7 +444,7 @@ async fn fourth_version_store_opens() {
     let directory = copy_of("format-8.redb");
     let mut store = Store::open(directory.path()).unwrap();
     let mut registry = store.snapshot().unwrap().unwrap();
-    assert_eq!(registry.version(), Version::FOURTH);
+    assert_eq!(registry.version(), Version(4));
     let services = |registry: &Registry| {
         let mut updates = registry.whole_catalog().unwrap().members;
         updates.sort_by_key(|update| update.member.incarnation);
@@ -491,16 +484,16 @@ fn other_store_format_is_rejected_untouched() {
     set_format(directory.path(), Some(&to_bytes(&1_u32)));
     assert_eq!(
         open_error().as_deref(),
-        Some("the store has format 1, but this program supports formats 5-12; run the release that wrote it")
+        Some("the store has format 1, but this program supports formats 5-13; run the release that wrote it")
     );
     set_format(directory.path(), Some(&to_bytes(&4_u32)));
     assert!(open_error().is_some_and(|error| error.starts_with("the store has format 4,")));
-    set_format(directory.path(), Some(&to_bytes(&13_u32)));
+    set_format(directory.path(), Some(&to_bytes(&14_u32)));
     assert_eq!(
         open_error().as_deref(),
         Some(
-            "the store is at cluster version 9 (format 13), but this program supports versions 1-8; run a release \
-             that supports version 9"
+            "the store is at cluster version 10 (format 14), but this program supports versions 8-9; run a release \
+             that supports version 10"
         )
     );
     set_format(directory.path(), None);

@@ -11,10 +11,6 @@ use coterie_test_support::manifest;
 
 use super::*;
 
-fn bytes_of(text: &str) -> Vec<u8> {
-    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()).collect()
-}
-
 fn assert_replays(name: &str) {
     let archive = manifest::path("64252871/stores/logs.tar.gz");
     let tar = Command::new("tar").arg("-xzOf").arg(archive).arg(format!("{name}.log")).output().unwrap();

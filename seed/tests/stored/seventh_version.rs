@@ -31,7 +31,7 @@ pub(super) fn notes() -> Vec<Entry> {
     let restriction = Restriction { name: Some("alice".to_owned()), rights: Rights::Operator(rights) };
     let notes = [
         Note::Backup(Actor::default()),
-        Note::Upgrade(Version::SEVENTH, actor),
+        Note::Upgrade(Version(7), actor),
         Note::Token(token(3).id(), key().public(), Arc::new(restriction)),
         Note::Leader(SeedId(0), 3),
         Note::Outage(outage()),
@@ -74,7 +74,7 @@ pub(super) fn seventh_version_registry() -> Registry {
     };
     let failed = FailingCandidacies { candidacies: Vec::new(), declined: Vec::new(), failed: vec![2] };
     let bodies = [
-        Body::Upgrade(Version::SEVENTH),
+        Body::Upgrade(Version(7)),
         join(6006),
         join(6007),
         record(kept, 1, Record::PauseTolerance(6_000)),
@@ -86,7 +86,8 @@ pub(super) fn seventh_version_registry() -> Registry {
         death(dead),
     ];
     for (index, entry) in (first..).zip(bodies.map(Entry::new).into_iter().chain(notes())) {
-        let outcome = registry.apply(index, &entry.with_timestamp(Timestamp::from_micros(index)));
+        let outcome =
+            apply_as_released(&mut registry, index, &entry.with_timestamp(Timestamp::from_micros(index)));
         assert!(!matches!(outcome.applied, Applied::Rejected(_)), "{index}: {outcome:?}");
     }
     assert!(registry.member(dead).is_none());
@@ -94,10 +95,10 @@ pub(super) fn seventh_version_registry() -> Registry {
 }
 
 #[test]
-fn seventh_version_snapshot_encoding_is_unchanged() {
+fn seventh_version_snapshot_opens() {
     let registry = seventh_version_registry();
     registry.verify();
-    let bytes = to_bytes(&registry);
+    let bytes = released_snapshot("registry-7.txt");
     for part in [
         "drains",
         "failed names",
@@ -109,9 +110,7 @@ fn seventh_version_snapshot_encoding_is_unchanged() {
     ] {
         assert!(String::from_utf8_lossy(&bytes).contains(part), "the snapshot has no {part}");
     }
-    assert_eq!(from_trusted_bytes::<Registry>(&bytes).unwrap(), registry, "the registry round-trips");
-    let released = read_stored("registry-7.txt").replace('\n', "");
-    assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
+    assert_released_snapshot("registry-7.txt", &registry);
 }
 
 #[test]
@@ -119,7 +118,7 @@ fn later_kinds_of_events_keep_their_numbers() {
     let (member, SeedOutage { from, until, .. }) = (id(6001), outage());
     let of_cluster = [
         ClusterEvent::BackedUp,
-        ClusterEvent::UpgradeRequested(Version::SEVENTH),
+        ClusterEvent::UpgradeRequested(Version(7)),
         ClusterEvent::SeedLeader(String::new(), 1),
         ClusterEvent::Outage(outage()),
         ClusterEvent::LeasesStopped(Vec::new()),
@@ -140,7 +139,7 @@ async fn seventh_version_store_opens() {
     let directory = copy_of("format-11.redb");
     let mut store = Store::open(directory.path()).unwrap();
     let mut registry = store.snapshot().unwrap().unwrap();
-    assert!(registry.version() == Version::SEVENTH && registry.is_secure());
+    assert!(registry.version() == Version(7) && registry.is_secure());
     for entry in store.try_get_log_entries(..).await.unwrap() {
         let EntryPayload::Normal(normal) = entry.payload else { continue };
         registry.apply(entry.log_id.index, &normal);

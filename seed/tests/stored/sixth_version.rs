@@ -78,7 +78,7 @@ pub(super) fn sixth_version_registry() -> Registry {
         votes: votes(Subject::Reachability(change), Finding::Refused),
     };
     let bodies = [
-        Body::Upgrade(Version::SIXTH),
+        Body::Upgrade(Version(6)),
         Body::Secure(keys.collect()),
         join(6004),
         join(6005),
@@ -104,25 +104,27 @@ pub(super) fn sixth_version_registry() -> Registry {
         Body::LargeViews,
     ];
     for (index, body) in (9..).zip(bodies) {
-        let outcome = registry.apply(index, &Entry::new(body).with_timestamp(Timestamp::from_micros(index)));
+        let outcome = apply_as_released(
+            &mut registry,
+            index,
+            &Entry::new(body).with_timestamp(Timestamp::from_micros(index)),
+        );
         assert!(!matches!(outcome.applied, Applied::Rejected(_)), "{index}: {outcome:?}");
     }
     registry
 }
 
 #[test]
-fn sixth_version_snapshot_encoding_is_unchanged() {
+fn sixth_version_snapshot_opens() {
     let registry = sixth_version_registry();
     registry.verify();
-    let bytes = to_bytes(&registry);
+    let bytes = released_snapshot("registry-6.txt");
     for section in
         ["declined shards", "history", "renewed tokens", "stopped elections", "unreachable members"]
     {
         assert!(String::from_utf8_lossy(&bytes).contains(section), "the snapshot has no {section}");
     }
-    assert_eq!(from_trusted_bytes::<Registry>(&bytes).unwrap(), registry, "the registry round-trips");
-    let released = read_stored("registry-6.txt").replace('\n', "");
-    assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
+    assert_released_snapshot("registry-6.txt", &registry);
 }
 
 /// No sample has every kind of event, so this test fixes the number under which a snapshot stores each.
@@ -142,7 +144,7 @@ fn kinds_of_events_keep_their_numbers() {
     let (member, seed) = (id(6001), String::new);
     assert_numbered(&[
         C::Started,
-        C::Upgraded(Version::SIXTH),
+        C::Upgraded(Version(6)),
         C::LargeViewsEnabled,
         C::Secured,
         C::SeedAdded(seed()),
@@ -198,7 +200,7 @@ async fn sixth_version_store_opens() {
     let directory = copy_of("format-10.redb");
     let mut store = Store::open(directory.path()).unwrap();
     let mut registry = store.snapshot().unwrap().unwrap();
-    assert!(registry.version() == Version::SIXTH && registry.is_secure());
+    assert!(registry.version() == Version(6) && registry.is_secure());
     let (mut spellings, mut has_renewed, mut last) = (BTreeSet::new(), false, Timestamp::default());
     for entry in store.try_get_log_entries(..).await.unwrap() {
         let EntryPayload::Normal(normal) = entry.payload else { continue };

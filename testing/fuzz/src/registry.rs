@@ -66,7 +66,7 @@ fn entry(stream: &mut Stream<'_>, index: u64) -> Option<Entry> {
                 (SeedId(id), SeedRecord { address: format!("s{id}:1"), directory_id: Some(id), key: None })
             };
             let body = Body::Bootstrap { cluster: ClusterId([1; 16]), seeds: (0..3).map(record).collect() };
-            let version = Version(Version::FIRST.0 + ballot.number as u8 % Version::LATEST.0);
+            let version = if ballot.number.is_multiple_of(2) { Version::OLDEST } else { Version::LATEST };
             return Some(Entry { version, ..Entry::new(body) });
         }
         1 => Body::SeedDirectory { seed: SeedId(stream.below(5)), directory_id: stream.below(3) },
@@ -185,13 +185,12 @@ fn check_services(before: &Registry, after: &Registry, changes: &[Change], catal
     let mut whole = Catalog::default();
     whole.apply(&after.whole_catalog().unwrap_or_default(), &view);
     assert_eq!(*catalog, whole);
-    assert!(services::check_catalog(catalog).is_empty() || after.version() >= Version::FOURTH);
+    services::check_catalog(catalog);
 }
 
 fn check_elections(before: &Registry, after: &Registry, is_rejected: bool) {
     assert!(!is_rejected || after.campaigns() == before.campaigns(), "a rejected entry changed a campaign");
     assert!(after.campaigns().values().flatten().all(|campaign| after.member(campaign.member).is_some()));
-    assert!(after.campaigns().is_empty() || after.version() >= Version::THIRD);
     let has_changed = after.leaders().elections != before.leaders().elections;
     assert_eq!(after.leaders_epoch() > before.leaders_epoch(), has_changed);
 }
@@ -212,7 +211,6 @@ fn check_shard_groups(before: &Registry, after: &Registry) {
         table.apply(&changes);
         assert_eq!(table, after.records().shard_groups().table(&topic.name));
         assert!(table.owners().all(|(_, owner)| after.member(owner.candidate.member).is_some()));
-        assert!(after.version() >= Version::FIFTH);
     }
 }
 
@@ -240,10 +238,8 @@ pub fn registry_after(bytes: &[u8]) -> Registry {
             index = add_candidate(&mut registry, &mut stream, index);
         }
         let entry = match kind {
-            10 if registry.version() >= Version::SEVENTH => {
-                eighth_version_entry(&mut stream, &registry, index)
-            }
-            11 if registry.version() >= Version::SIXTH => sixth_version_entry(&mut stream, &registry),
+            10 if registry.cluster().is_some() => eighth_version_entry(&mut stream, &registry, index),
+            11 if registry.cluster().is_some() => sixth_version_entry(&mut stream, &registry),
             12 | 13 => Some(update(&mut stream, &registry)),
             14 if stream.below(4) == 3 => Some(Entry::new(Body::LargeViews)),
             14 => Some(Entry::new(Body::Upgrade(versions::version(&mut stream)))),
@@ -272,9 +268,11 @@ pub fn registry_after(bytes: &[u8]) -> Registry {
             assert!(kept_tokens(&registry).is_subset(&kept_tokens(&before)), "{entry} has kept a token");
         }
         assert!(registry.epoch() >= before.epoch() && registry.applied() == index);
-        let enables = entry.body == Body::LargeViews && before.version() >= entry.body.version();
-        assert_eq!(registry.has_large_views(), before.has_large_views() || enables);
         if before.cluster().is_some() {
+            assert_eq!(
+                registry.has_large_views(),
+                before.has_large_views() || entry.body == Body::LargeViews
+            );
             let requested = if let Body::Upgrade(version) = entry.body { version } else { before.version() };
             assert_eq!(registry.version(), before.version().max(requested));
         }

@@ -24,7 +24,7 @@ fn digest(stream: &mut Stream<'_>) -> ViewDigest {
     ViewDigest { epoch: Epoch(stream.below(16)), hash: stream.below(256) }
 }
 
-/// Generates a statement of versions, or a message that the first version does not have.
+/// Generates a statement of versions, or one of the later messages.
 pub(crate) fn message(stream: &mut Stream<'_>) -> Message {
     // The earlier kinds keep most of their byte values, so that the corpus keeps its meaning.
     let kind @ ..198 = stream.byte() else { return eighth_version::message(stream) };

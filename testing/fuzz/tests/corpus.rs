@@ -7,11 +7,13 @@
 
 use std::path::Path;
 
-use coterie_common::Version;
+use coterie_common::Message;
 use coterie_common::base::log_event::hex;
 use coterie_common::wire::codec::{decode, from_bytes, to_bytes};
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::wire::message::{Observations, Verdicts};
 use coterie_fuzz::{TARGETS, find, peer_after, registry_after};
+use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Registry};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -178,12 +180,12 @@ fn json_messages_survive_the_binary_encoding() {
 
 /// A search rarely finds the encodings of a new version by itself.
 #[test]
-fn codecs_corpus_has_the_latest_version() {
+fn codecs_corpus_has_the_newest_encodings() {
     let inputs = corpus("codecs");
     let mut messages = inputs.iter().filter_map(|input| decode(input).ok()?.message);
-    assert!(messages.any(|message| message.version() == Version::LATEST));
+    assert!(messages.any(|message| matches!(message, Message::Session(SessionMessage::Exit(_)))));
     let entries: Vec<Entry> = inputs.iter().filter_map(|input| from_bytes(input).ok()).collect();
-    assert!(entries.iter().any(|entry| entry.body.version() == Version::LATEST));
+    assert!(entries.iter().any(|entry| matches!(entry.body, Body::SeedRemoveKeepingTokens(_))));
     assert!(entries.iter().any(|entry| !entry.exits().is_empty()));
     assert!(inputs.iter().any(|input| from_bytes::<Verdicts>(input).is_ok_and(|it| !it.stops.is_empty())));
     assert!(inputs.iter().any(|input| from_bytes::<Observations>(input).is_ok_and(|it| !it.late.is_empty())));

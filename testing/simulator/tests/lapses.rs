@@ -35,7 +35,7 @@ fn waiting_candidate_that_cannot_open_connections_is_skipped() {
 /// The removal of a seed ends the lease of peer 1 early, so the peer does not know that the seeds then end its campaigns.
 #[test]
 fn campaigns_that_are_sent_again_get_rising_tokens() {
-    let mut plan = exclusive([
+    let plan = exclusive([
         (AT, Fault::Campaign(1, 0)),
         (AT + 200, Fault::CutOutgoing(1, vec![Host::Seed(2)])),
         (AT + 1_500, Fault::RemoveSeed(1)),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::{DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX};
 use coterie_common::wire::message::{BallotId, Reachability, ReachabilityProposal, VoteReply};
-use coterie_common::{Backoff, Feature, Instant, MemberId};
+use coterie_common::{Backoff, Instant, MemberId};
 
 use super::deaths::{DEATHS_WAIT, Deaths};
 use crate::core::ballot::{Ballot, BallotNumbers, Verdict};
@@ -66,7 +66,6 @@ impl ReachabilityBallots {
             && ballot.verdict(cx.now) == Verdict::Passed
         {
             let waits = !change.is_reachable
-                && registry.version().supports(Feature::ProvedExits)
                 && !deaths.is_undecided_on_silence(change.member)
                 && !registry.has_instances(change.member);
             self.passed.entry(key).or_insert(if waits { cx.now + WITNESS_TIME } else { cx.now });

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::base::limits::{BALLOTS_MAX, JOINERS_PROBED_MAX};
 use coterie_common::wire::message::{Answer, BallotId, Joiner, RegisterProposal, SeedId, Subject, VoteReply};
-use coterie_common::{Address, Incarnation, Instant, MemberId, RejectReason, Rejection, RunId, tag_bytes};
+use coterie_common::{Address, Incarnation, Instant, MemberId, RejectReason, Rejection, RunId};
 
 use super::joiner_queue::{JoinerQueue, merge_requests};
 use super::lease_wait::LeaseWait;
@@ -123,9 +123,6 @@ impl Registrations {
         if self.queue.add_requests(cx.now, &joiner, &requests) {
             return RegistrationStart::Waits;
         }
-        if let Err(rejection) = self.check_tags(registry, &joiner) {
-            return RegistrationStart::Answered(requests, Answer::Rejected(rejection));
-        }
         // Checked after membership, so that an existing member gets its answer even under overload.
         if self.len() >= BALLOTS_MAX.get() {
             let detail = format!("too many registrations in progress (limit {BALLOTS_MAX}); retry later");
@@ -149,19 +146,10 @@ impl Registrations {
     ) -> Option<RegistrationStart> {
         let (joiner, requests, lease_wait) =
             if self.has_capacity() { self.queue.pop(cx.now)? } else { return None };
-        let rejected = || self.check_tags(registry, &joiner).err().map(Answer::Rejected);
-        Some(match answer_if_member(registry, &joiner).or_else(rejected) {
+        Some(match answer_if_member(registry, &joiner) {
             Some(answer) => RegistrationStart::Answered(requests, answer),
             None => self.start_ballot(cx, numbers.next(), registry, joiner, requests, lease_wait),
         })
-    }
-
-    /// Checks that the joiner's tags fit together with those of all open ballots. Voters count only the tags of
-    /// members. From version 5 on, the registry checks each join instead.
-    fn check_tags(&self, registry: &Registry, joiner: &Joiner) -> Result<(), Rejection> {
-        let pending: usize = self.open.values().map(|open| tag_bytes(&open.joiner.member_tags())).sum();
-        let own = tag_bytes(&joiner.member_tags());
-        if pending == 0 || own == 0 { Ok(()) } else { registry.check_all_tags(pending + own) }
     }
 
     /// Returns whether the seeds can probe another joiner.

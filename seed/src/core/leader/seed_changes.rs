@@ -85,9 +85,6 @@ pub(crate) fn check(registry: &Registry, change: SeedChange) -> Result<SeedChang
         (SeedChange::RemoveKeepingTokens(_), Some(_)) if !registry.is_secure() => {
             Ok(SeedChange::Remove(address))
         }
-        (_, Some(_)) if change.version() > registry.version() => {
-            Err(registry.upgrade_rejection("--keep-tokens", change.version()))
-        }
         (_, Some(_)) => Ok(change.at(address)),
     }
 }

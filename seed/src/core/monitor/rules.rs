@@ -281,7 +281,6 @@ mod tests {
                 is_available: true,
                 report: Some(report),
                 observations: None,
-                ungranted_leaders: BTreeSet::new(),
             };
             let seeds: Vec<_> = ["a", "b", "c"].into_iter().zip(&reports).map(state).collect();
             let problems = of_seeds(&seeds, 3);

@@ -23,12 +23,10 @@ pub(crate) struct SeedState<'a> {
     pub(crate) name: &'a str,
     pub(crate) is_voter: bool,
     pub(crate) is_available: bool,
-    /// `None` if the seed is unavailable, has only just connected, or runs a release before 0.4.0.
+    /// `None` if the seed is unavailable or has only just connected.
     pub(crate) report: Option<&'a SeedReport>,
-    /// `None` if the seed is unavailable, or runs a release before 0.5.0. A seed that has not reported yet is not ready.
+    /// `None` if the seed is unavailable. A seed that has not reported yet is not ready.
     pub(crate) observations: Option<Observations>,
-    /// The leaders that the report names as without a grant. A seed of 0.4.0 reports no other members.
-    pub(crate) ungranted_leaders: BTreeSet<MemberId>,
 }
 
 impl SeedState<'_> {
@@ -42,7 +40,7 @@ impl SeedState<'_> {
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        self.is_available && self.observations.as_ref().is_none_or(|it| it.is_ready)
+        self.is_available && self.observations.as_ref().is_some_and(|it| it.is_ready)
     }
 
     pub(crate) fn reaches(&self, other: SeedId) -> bool {
@@ -51,7 +49,7 @@ impl SeedState<'_> {
 
     /// Returns the members whose lease the seed does not renew.
     fn late(&self) -> impl Iterator<Item = &MemberId> {
-        self.observations.iter().flat_map(|it| it.late.keys()).chain(&self.ungranted_leaders)
+        self.observations.iter().flat_map(|it| it.late.keys())
     }
 
     /// Returns whether the seed renews the lease of every holder that is not [`late`](Self::late).
@@ -183,7 +181,6 @@ mod tests {
             is_available: true,
             report: Some(&report),
             observations: Some(it),
-            ungranted_leaders: BTreeSet::new(),
         };
         let seeds = Seeds { all: (0..).zip(observations).map(state).collect(), voter_sets: &voters };
         let holders = [(leader(), ["election cron".to_owned()].into())].into();
@@ -199,29 +196,6 @@ mod tests {
         assert_eq!(spare("10s", |_| {}), [true; 3]);
         assert_eq!(spare("10s", |seeds| seeds[1].is_ready = false), [false, true, false]);
         assert_eq!(spare("none", |seeds| _ = seeds[0].reaches.remove(&SeedId(1))), [true, true, false]);
-    }
-
-    #[test]
-    fn older_and_silent_seeds_count_as_far_as_they_report() {
-        let voters = [BTreeSet::from([0, 1, 2].map(SeedId))];
-        let report =
-            SeedReport { settings: [(LEASE.to_owned(), "10s".to_owned())].into(), ..SeedReport::default() };
-        let older = |id| SeedState {
-            id: SeedId(id),
-            name: "seed",
-            is_voter: true,
-            is_available: true,
-            report: Some(&report),
-            observations: None,
-            ungranted_leaders: (id == 1).then(leader).into_iter().collect(),
-        };
-        let mut seeds = Seeds { all: (0..3).map(older).collect(), voter_sets: &voters };
-        let holders = [(leader(), BTreeSet::new())].into();
-        assert_eq!([0, 1, 2].map(|id| seeds.obstacle(SeedId(id), &holders).is_none()), [false, true, false]);
-        let late = [(leader(), LateGrant { has_ended: true, is_heard: false, is_stalled: false })].into();
-        seeds.all[1].observations = Some(Observations { late, ..Observations::default() });
-        seeds.all[2].report = None;
-        assert!(seeds.lacks_lease(leader()) && seeds.may_have_lease(leader()));
     }
 
     #[test]

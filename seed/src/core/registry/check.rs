@@ -44,7 +44,7 @@ impl Registry {
             self.bars.check()?;
             self.history.check()?;
             self.renewed_tokens.check(|address| self.at(address).is_some())?;
-            self.recorded_tokens.check(self.version, |address| self.at(address).is_some())?;
+            self.recorded_tokens.check(|address| self.at(address).is_some())?;
             self.check_services()?;
             self.check_scopes()?;
             self.records.check(|member| self.member(member).is_some())?;

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use coterie_common::history::Claims;
 use coterie_common::wire::message::{DrainCause, OwnAction, OwnRequest};
-use coterie_common::{Feature, MemberId, Timestamp};
+use coterie_common::{MemberId, Timestamp};
 
 use super::Registry;
+use super::replay::Rule;
 
 /// The name of the snapshot's section.
 pub(super) const SECTION: &str = "drains";
@@ -24,7 +25,7 @@ impl Registry {
     pub(super) fn record_drain(&mut self, request: &OwnRequest, at: Timestamp) {
         let OwnAction::Services(update) = &request.action else { return };
         let is_applied = self.services_of(update.member).is_some_and(|(epoch, _)| epoch.0 == self.applied);
-        if !is_applied || !self.version.supports(Feature::Operators) {
+        if !is_applied || !Rule::StatedCauses.applies_at(self.version) {
             return;
         }
         if !update.advertisement.is_draining {
@@ -41,7 +42,7 @@ impl Registry {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Advertisement, ServiceUpdate, Version};
+    use coterie_common::{Advertisement, ServiceUpdate};
 
     use super::*;
     use crate::core::entry::Body;
@@ -49,7 +50,7 @@ mod tests {
 
     #[test]
     fn cause_lasts_until_the_drain_ends() {
-        let mut cluster = Cluster::at(Version::SEVENTH);
+        let mut cluster = Cluster::new();
         let member = cluster.join(1, &cluster.token(1, 1)).unwrap();
         let mut cause_after = |sequence, is_draining, claims| {
             let advertisement = Advertisement { is_draining, ..Advertisement::default() };

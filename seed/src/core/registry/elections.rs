@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::base::limits::ELECTIONS_MAX;
 use coterie_common::{
-    Campaign, CampaignUpdate, Epoch, Feature, Leaders, MemberId, RejectReason, Rejection, Timestamp, Version,
+    Campaign, CampaignUpdate, Epoch, Leaders, MemberId, RejectReason, Rejection, Timestamp, Version,
 };
 use serde::{Deserialize, Serialize};
 
+use super::replay::Rule;
 use super::stopped_elections::StoppedElections;
 
 /// The replicated state of the elections.
@@ -117,7 +118,7 @@ impl Elections {
         has_failed: impl Fn(&Campaign) -> bool,
     ) {
         self.queues.retain(|name, queue| {
-            if version.supports(Feature::FailedWork)
+            if Rule::StoppedElections.applies_at(version)
                 && !queue.iter().any(|it| is_kept(name, it))
                 && queue.iter().any(&has_failed)
             {
@@ -130,7 +131,7 @@ impl Elections {
                 self.changed.entry(name.clone()).or_insert(Some(former));
                 if let Some(next) = queue.first_mut()
                     && next.token <= former.token
-                    && version.supports(Feature::RisingTokens)
+                    && Rule::RisingTokens.applies_at(version)
                 {
                     next.token = index;
                 }
@@ -213,11 +214,12 @@ mod tests {
         assert_eq!(leader(&elections), (15, None));
     }
 
-    /// Returns the leaders' tokens when a queue of version 5 with a repeated token is worked off at `version`.
-    fn tokens_after_shared_entry(version: Version) -> Vec<u64> {
+    /// Returns the leaders' tokens when a queue with a repeated token is worked off.
+    fn tokens_after_shared_entry() -> Vec<u64> {
+        let version = Version::LATEST;
         let mut elections = Elections::default();
-        elections.update(10, Version::FIFTH, &update(1, 1, &[(1, "a"), (2, "a")]), &[]).unwrap();
-        elections.update(11, Version::FIFTH, &update(2, 1, &[(1, "a")]), &[]).unwrap();
+        elections.update(10, Version::LATEST, &update(1, 1, &[(1, "a"), (2, "a")]), &[]).unwrap();
+        elections.update(11, Version::LATEST, &update(2, 1, &[(1, "a")]), &[]).unwrap();
         let mut leaders = vec![leader(&elections)];
         elections.update(12, version, &update(1, 2, &[(2, "a")]), &[]).unwrap();
         leaders.push(leader(&elections));
@@ -234,10 +236,8 @@ mod tests {
     }
 
     #[test]
-    fn campaigns_of_one_entry_get_rising_tokens_from_version_6() {
-        assert_eq!(tokens_after_shared_entry(Version::SIXTH), [10, 12, 14, 15]);
-        // Released seeds apply the same log, so the rule of version 5 must stay.
-        assert_eq!(tokens_after_shared_entry(Version::FIFTH), [10, 10, 11, 13]);
+    fn campaigns_of_one_entry_get_rising_tokens() {
+        assert_eq!(tokens_after_shared_entry(), [10, 12, 14, 15]);
     }
 
     /// Tries every series of four updates, in which one of two members lists any subset of three campaigns.
@@ -248,7 +248,7 @@ mod tests {
                 let listed: Vec<_> =
                     (0..3).filter(|bit| (choice >> bit) & 1 == 1).map(|it| (it, "a")).collect();
                 let mut after = before.clone();
-                after.update(index, Version::SIXTH, &update(choice / 8, index, &listed), &[]).unwrap();
+                after.update(index, Version::LATEST, &update(choice / 8, index, &listed), &[]).unwrap();
                 let [old, new] = [before, &after].map(|it| it.queues.get("a").map(|queue| queue[0]));
                 assert!(new == old || new.is_none_or(|it| it.token > highest), "{before:?} became {after:?}");
                 explore(&after, index + 1, new.map_or(highest, |it| it.token));

@@ -1,19 +1,17 @@
-//! The bytes of a snapshot of the registry, in each cluster version.
+//! The bytes of a snapshot of the registry.
 //!
-//! The encoding is positional and released, so never change the fields or variants here. A snapshot of the first version
-//! begins with an `Option<ClusterId>`, and release 0.1.0 must be able to read it until the cluster is upgraded. The first
-//! two variants of [`Header`] have the bytes of that option.
+//! The encoding is positional and released, so never change the fields or variants here. A seed reads every [`Header`], and
+//! writes only `Empty` and `Fifth`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use coterie_common::state::record::RecordKind;
 use coterie_common::wire::codec::to_bytes;
 use coterie_common::wire::message::{ClusterId, Revoked, SeedId, SeedRecord};
 use coterie_common::{Address, Epoch, Member, Timestamp, Version};
 use serde::de::Error;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
 use super::capacity::ViewSize;
 use super::elections::Elections;
@@ -74,29 +72,6 @@ enum Header<'a> {
     ),
 }
 
-impl Header<'_> {
-    /// Checks that the stated version can store this state. The next snapshot would otherwise omit a part of it.
-    fn check(&self) -> Result<(), String> {
-        let (version, needed) = match self {
-            Header::Empty | Header::First(_) | Header::Second(..) => return Ok(()),
-            Header::Third(_, version, _) => (*version, Version::THIRD),
-            Header::Fourth(_, version, ..) => (*version, Version::FOURTH),
-            Header::Fifth(_, version, .., sections) => {
-                let kinds = RecordKind::ALL.into_iter().filter(|kind| sections.contains_key(kind.name()));
-                let has_earlier_header = (Version::FIRST..Version::FIFTH).contains(version);
-                let at_least = if has_earlier_header { Version::FIFTH } else { *version };
-                (*version, kinds.map(RecordKind::version).fold(at_least, Version::max))
-            }
-        };
-        if version < needed {
-            return Err(format!(
-                "the snapshot states cluster version {version}, but has data of version {needed}"
-            ));
-        }
-        Ok(())
-    }
-}
-
 impl Registry {
     /// Encodes the state that must be equal at all seeds at one index. It leaves out the records of the past, which can
     /// differ between migrated stores. Seeds of different releases compare the result, so this choice never changes.
@@ -141,17 +116,12 @@ impl Serialize for Registry {
         } = self;
         let header = match (*cluster, *version) {
             (None, _) => Header::Empty,
-            (Some(cluster), Version::FIRST) => Header::First(cluster),
-            (Some(cluster), Version::SECOND) => Header::Second(cluster, *version),
-            (Some(cluster), Version::THIRD) => Header::Third(cluster, *version, Cow::Borrowed(elections)),
-            (Some(cluster), Version::FOURTH) => Header::Fourth(
-                cluster,
-                *version,
-                Cow::Borrowed(elections),
-                Cow::Borrowed(reusable_tokens),
-                Cow::Borrowed(bars),
-                Cow::Borrowed(services),
-            ),
+            // Its own release could not read this form, and the seed may still return to that release.
+            _ if self.is_outdated() => {
+                return Err(ser::Error::custom(format!(
+                    "a registry of cluster version {version} has no encoding"
+                )));
+            }
             (Some(cluster), version) => Header::Fifth(
                 cluster,
                 version,
@@ -160,7 +130,7 @@ impl Serialize for Registry {
                 Cow::Borrowed(bars),
                 Cow::Borrowed(services),
                 records
-                    .sections(|kind| kind.version() <= version)
+                    .sections()
                     .into_iter()
                     .chain([(KnownTokens::SECTION.to_owned(), to_bytes(known_tokens))])
                     .chain(section(Marks::SECTION, marks))
@@ -196,7 +166,6 @@ impl Serialize for Registry {
 impl<'de> Deserialize<'de> for Registry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let snapshot = Snapshot::deserialize(deserializer)?;
-        snapshot.header.check().map_err(D::Error::custom)?;
         let base = Registry {
             predecessors: snapshot.predecessors.into_owned(),
             applied: snapshot.applied,
@@ -259,41 +228,5 @@ impl<'de> Deserialize<'de> for Registry {
                 }
             }
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use coterie_common::wire::codec::from_bytes;
-
-    use super::*;
-
-    #[test]
-    fn snapshot_with_data_of_a_later_version_is_an_error() {
-        let cluster = Some(ClusterId([9; 16]));
-        for (actual, stated) in [(3, 2), (4, 3), (5, 0), (5, 4), (7, 6)] {
-            let mut bytes = to_bytes(&Registry { cluster, version: Version(actual), ..Registry::default() });
-            from_bytes::<Registry>(&bytes).unwrap();
-            // The version follows the variant and the cluster's ID.
-            assert_eq!(std::mem::replace(&mut bytes[17], stated), actual);
-            let error = from_bytes::<Registry>(&bytes).unwrap_err().to_string();
-            assert!(
-                error.contains(&format!("version {stated}, but has data of version {actual}")),
-                "{error}"
-            );
-        }
-    }
-
-    #[test]
-    fn sections_without_records_need_the_fifth_version() {
-        // No kind of record exists at version 0, so its snapshot has only the other sections.
-        let cluster = Some(ClusterId([9; 16]));
-        let mut bytes = to_bytes(&Registry { cluster, version: Version(0), ..Registry::default() });
-        from_bytes::<Registry>(&bytes).unwrap();
-        for stated in 1..5 {
-            bytes[17] = stated;
-            let error = from_bytes::<Registry>(&bytes).unwrap_err().to_string();
-            assert!(error.contains(&format!("version {stated}, but has data of version 5")), "{error}");
-        }
     }
 }

@@ -12,38 +12,31 @@ pub(super) struct Limits {
     pub(super) view_bytes: usize,
     pub(super) instances: usize,
     pub(super) instance_bytes: usize,
-    /// Whether an operator can enable large views now.
-    pub(super) can_be_raised: bool,
 }
 
 impl Limits {
+    /// The limits before large views. They decide which entries of an old log were rejected.
     pub(super) const STANDARD: Limits = Limits {
         view_bytes: VIEW_BYTES_MAX,
         instances: INSTANCES_MAX,
         instance_bytes: ALL_INSTANCE_BYTES_MAX,
-        can_be_raised: true,
     };
 
     pub(super) const LARGE: Limits = Limits {
         view_bytes: LARGE_VIEW_BYTES_MAX,
         instances: LARGE_INSTANCES_MAX,
         instance_bytes: LARGE_ALL_INSTANCE_BYTES_MAX,
-        can_be_raised: false,
     };
 
     pub(super) fn too_many_instances(self) -> Rejection {
-        self.exceeded(self.instances, "service instances")
+        Limits::exceeded(self.instances, "service instances")
     }
 
     pub(super) fn too_many_instance_bytes(self) -> Rejection {
-        self.exceeded(self.instance_bytes, "bytes for all instances")
+        Limits::exceeded(self.instance_bytes, "bytes for all instances")
     }
 
-    pub(super) fn exceeded(self, limit: usize, unit: &str) -> Rejection {
-        let remedy = if self.can_be_raised { "; `coterie upgrade --large-views` raises it" } else { "" };
-        Rejection::new(
-            RejectReason::Limit,
-            format!("the cluster would exceed the limit of {limit} {unit}{remedy}"),
-        )
+    pub(super) fn exceeded(limit: usize, unit: &str) -> Rejection {
+        Rejection::new(RejectReason::Limit, format!("the cluster would exceed the limit of {limit} {unit}"))
     }
 }

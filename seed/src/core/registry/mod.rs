@@ -6,7 +6,7 @@
 //! so that a leader cannot commit a join or death that did not pass.
 //!
 //! Seeds of different releases must agree too. A change to these rules therefore needs a new cluster version, and
-//! applies only once the log has reached it.
+//! applies only once the log has reached it. `replay` has the table of the rules that old logs lack.
 //!
 //! Each epoch names exactly one view, as in virtual synchrony (Birman and Joseph, 1987). Here the epoch is a log index,
 //! and no node waits for others to install a view.
@@ -23,6 +23,7 @@ mod marks;
 mod reachability;
 mod record_store;
 mod records;
+mod replay;
 mod sections;
 mod seed_set;
 mod services;
@@ -454,15 +455,6 @@ impl Registry {
     /// Returns the cluster ID, or `None` before bootstrap.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.cluster
-    }
-
-    /// Returns the rejection of `request`, which needs a higher cluster version.
-    pub(crate) fn upgrade_rejection(&self, request: &str, needed: Version) -> Rejection {
-        let detail = format!(
-            "{request} needs cluster version {needed}, but the cluster is at version {}; run `coterie upgrade`",
-            self.version
-        );
-        Rejection::new(RejectReason::BadRequest, detail)
     }
 
     /// Returns whether the cluster has bootstrapped, and its log is still below the oldest version of this release.

@@ -178,10 +178,10 @@ impl Records {
         })
     }
 
-    /// Returns the sections of a snapshot at a version that has the `is_supported` kinds, by name.
-    pub(super) fn sections(&self, is_supported: impl Fn(RecordKind) -> bool) -> BTreeMap<String, Vec<u8>> {
-        let kinds = RecordKind::ALL.into_iter().filter(|kind| is_supported(*kind));
-        let stores = kinds.map(|kind| (kind.name().to_owned(), self.store(kind).encode()));
+    /// Returns the sections of a snapshot, by name.
+    pub(super) fn sections(&self) -> BTreeMap<String, Vec<u8>> {
+        let stores =
+            RecordKind::ALL.into_iter().map(|kind| (kind.name().to_owned(), self.store(kind).encode()));
         let declines = section(DECLINES, &self.shard_groups.declines());
         let failed_names = section(FAILED_NAMES, &self.shard_groups.failed_names());
         stores

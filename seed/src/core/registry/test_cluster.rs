@@ -29,10 +29,10 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn at(version: Version) -> Self {
+    pub(super) fn new() -> Self {
         let (registry, keys) = secure_cluster();
         let mut cluster = Cluster { registry, keys, now: Timestamp::from_micros(1) };
-        cluster.apply(Body::Upgrade(version));
+        cluster.apply(Body::Upgrade(Version::LATEST));
         cluster
     }
 

@@ -12,6 +12,7 @@ use coterie_common::{
 use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::ballot::Proposal;
+use crate::core::entry::Body;
 use crate::core::leader::{
     BallotLimit, ClosedBallot, Leader, LeaseWait, RegistrationOutcome, RegistrationStart, Report,
     SeedChangeStart, Suspicion,
@@ -94,12 +95,6 @@ impl Seed {
             {
                 self.reply(request, Answer::Recorded { index: self.registry.applied() });
             }
-            // An older seed could not read the entry.
-            ForwardedRequest::Revoke(Revocation { revoked, .. })
-                if revoked.version() > self.registry.version() =>
-            {
-                self.reply(request, Answer::Rejected(self.revocation_needs_upgrade(revoked)));
-            }
             ForwardedRequest::Revoke(revocation) => {
                 self.leader.seed_changes.revoke(
                     &mut self.cx,
@@ -110,7 +105,9 @@ impl Seed {
             }
             ForwardedRequest::Upgrade(target) => self.open_upgrade(target, request),
             ForwardedRequest::LargeViews => self.open_large_views(request),
-            ForwardedRequest::Note(note) => self.open_note(note, request),
+            ForwardedRequest::Note(note) => {
+                self.leader.seed_changes.propose(&mut self.cx, Body::Note(note), request)
+            }
             ForwardedRequest::Report { report, reporter } => {
                 let ended_recently = |member| self.presence.was_recently_removed(member);
                 let now = self.cx.now;

@@ -13,7 +13,7 @@ use coterie_common::base::limits::BALLOTS_MAX;
 use coterie_common::wire::message::{
     Cause, ExitMessage, ExitReport, MeshMessage, SeedId, SessionMessage, Witness,
 };
-use coterie_common::{EventLine, Feature, MemberId};
+use coterie_common::{EventLine, MemberId};
 
 use crate::core::ballot::Proposal;
 use crate::core::effect::SessionId;
@@ -41,7 +41,7 @@ impl Seed {
         let ExitReport { statement, witness, .. } = report;
         let member = statement.member;
         // A removed member holds no lease, so late copies end here.
-        if !self.registry.version().supports(Feature::ProvedExits) || !self.can_hold_lease(member) {
+        if !self.can_hold_lease(member) {
             return false;
         }
         if self.registry.cluster() != Some(statement.cluster)

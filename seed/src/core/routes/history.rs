@@ -1,8 +1,8 @@
 //! Routes for queries of the history, and for the origin of an operator's request on its way into the log.
 
+use coterie_common::Wire;
 use coterie_common::history::{Actor, HistoryMessage, HistoryQuery};
 use coterie_common::wire::message::{CloseReason, MeshMessage, SeedId, SessionMessage};
-use coterie_common::{Feature, Wire};
 
 use super::queries::CATCHING_UP;
 use crate::core::Seed;
@@ -16,10 +16,7 @@ impl Seed {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
         }
         let mut part = self.registry.history(query);
-        if self.sessions.version(id).supports(Feature::Notes) {
-            self.registry.attribute_to_outages(&mut part);
-        }
-        part.events.retain(|(_, event)| event.version() <= self.sessions.version(id));
+        self.registry.attribute_to_outages(&mut part);
         let answer = HistoryMessage::Answer(Box::new(part));
         self.sessions.send(&mut self.cx, id, SessionMessage::History(answer));
     }
@@ -39,11 +36,9 @@ impl Seed {
         }
     }
 
-    /// Keeps the origin of a request. Below version 6, the log cannot record it.
+    /// Keeps the origin of a request.
     pub(super) fn handle_actor(&mut self, request: RequestId, actor: Actor) {
-        if self.registry.version().supports(Feature::History) {
-            self.cx.actors.insert(request, actor);
-        }
+        self.cx.actors.insert(request, actor);
     }
 
     /// Sends `leader` the origin of this seed's request `number`.
@@ -51,7 +46,6 @@ impl Seed {
         let me = self.leadership.me();
         if let Some(actor) = self.cx.actors.get(RequestId { seed: me, number }).cloned()
             && leader != me
-            && self.leadership.versions_of(&self.cx, leader).max.supports(Feature::History)
         {
             self.cx.send_to_seed(leader, MeshMessage::Actor { number, actor: Box::new(actor) });
         }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::{BALLOTS_MAX, PINGS_PER_LEASE};
 use coterie_common::wire::message::{Cause, Lease, MeshMessage, SeedId};
-use coterie_common::{Address, Feature, Incarnation, Member, MemberId, RejectReason, Rejection, RunId, Wire};
+use coterie_common::{Address, Incarnation, Member, MemberId, RejectReason, Rejection, RunId, Wire};
 
 use crate::core::Counter;
 use crate::core::Seed;
@@ -67,7 +67,7 @@ impl Seed {
             && self.try_grant(member, time);
         if is_granted {
             self.sessions.set_ungranted_ping(to, None);
-            // The cluster version decides whether the grant outlasts the session, and may have risen since the ping.
+            // A member of the previous release needs the cluster version first, and the ping may precede the bootstrap.
             self.sessions.send_cluster_version(&mut self.cx, &self.registry, to);
             self.emit_lease(to, nonce, Some(member.incarnation));
         }
@@ -165,16 +165,13 @@ impl Seed {
         if from == self.leadership.me() {
             return self.voter.leases.allow_grant(self.cx.now, member, number, term);
         }
-        let may_have_lapsed = self.registry.version().supports(Feature::Lapses)
-            && self.registry.campaign_sequence(member).is_some();
+        let may_have_lapsed = self.registry.campaign_sequence(member).is_some();
         let answer = if may_have_lapsed {
             MeshMessage::NoVotePendingAfter { member, number, term, index: self.registry.leaders_epoch().0 }
         } else {
             MeshMessage::NoVotePending { member, number, term }
         };
-        if self.leadership.versions_of(&self.cx, from).max >= answer.version() {
-            self.cx.send_to_seed(from, answer);
-        }
+        self.cx.send_to_seed(from, answer);
     }
 
     /// Handles the leader's answer, which applies once the entry at `index` is applied here. Ignores a former leader,

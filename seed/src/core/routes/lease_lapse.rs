@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use coterie_common::wire::message::{Lapse, LapseProposal, MeshMessage, SeedId, Subject, Vote, VoteReply};
-use coterie_common::{EventLine, Feature, Finding, MemberId};
+use coterie_common::{EventLine, Finding, MemberId};
 
 use crate::core::entry::Applied;
 use crate::core::leader::Leader;
@@ -19,8 +19,7 @@ use crate::core::{Counter, Seed};
 impl Seed {
     /// Returns whether this seed supports ending the campaigns of `member`. A seed without leases never does.
     fn has_lapsed(&self, member: MemberId) -> bool {
-        self.registry.version().supports(Feature::Lapses)
-            && self.is_ready()
+        self.is_ready()
             && self.voter.leases.has_lapsed(self.cx.now, member, self.lease())
             && !self.has_granted(member)
     }
@@ -42,7 +41,7 @@ impl Seed {
         for (seed, proposal) in lapses.poll(&self.cx, numbers, &self.registry, pending_removals, &lapsed) {
             if seed == self.leadership.me() {
                 self.handle_lapse_proposal(seed, proposal);
-            } else if self.leadership.versions_of(&self.cx, seed).max.supports(Feature::Lapses) {
+            } else {
                 self.cx.send_to_seed(seed, MeshMessage::LapseProposal(proposal));
             }
         }

@@ -165,8 +165,7 @@ impl Seed {
         }
         if self.leadership.leads() {
             self.handle_request(RequestId { seed: leader, number }, forwarded);
-        } else if self.leadership.versions_of(&self.cx, leader).max >= forwarded.version() {
-            // An older leader could not decode the request, which then waits for the next leader.
+        } else {
             self.cx.send_to_seed(leader, MeshMessage::Request { number, forwarded });
         }
     }

@@ -8,7 +8,7 @@ use coterie_common::wire::message::{
     LateGrant, MeshMessage, MonitorMessage, Observations, Outages, ProblemList, ProblemMessage, SeedId,
     SeedReport, SessionMessage,
 };
-use coterie_common::{Epoch, Feature, Instant, Member, MemberId, Role, Wire};
+use coterie_common::{Epoch, Instant, Member, MemberId, Role, Wire};
 
 use crate::core::effect::SessionId;
 use crate::core::monitor::Gap;
@@ -99,17 +99,10 @@ impl Seed {
         self.note_leases(&list);
     }
 
-    /// Returns the other seeds that are available and can decode a `MonitorMessage`.
+    /// Returns the other seeds that are available.
     pub(super) fn monitoring_seeds(&self) -> Vec<SeedId> {
         let is_monitoring = |seed: &SeedId| {
-            *seed != self.id()
-                && self.leadership.is_available(self.cx.now, &self.registry, *seed)
-                && self
-                    .leadership
-                    .versions_of(&self.cx, *seed)
-                    .max
-                    .min(self.cx.config.max_version)
-                    .supports(Feature::Problems)
+            *seed != self.id() && self.leadership.is_available(self.cx.now, &self.registry, *seed)
         };
         self.registry.seeds().keys().copied().filter(is_monitoring).collect()
     }
@@ -157,10 +150,10 @@ impl Seed {
         report
     }
 
-    /// Records that `member` has opened a session, if it will confirm that session with the digest of its view.
-    pub(super) fn note_open(&mut self, id: SessionId, member: MemberId, epoch: Epoch) {
+    /// Records that `member` has opened a session. A native member confirms that session with the digest of its view.
+    pub(super) fn note_open(&mut self, member: MemberId, epoch: Epoch) {
         let is_native = self.registry.member(member).is_some_and(|it| it.wire == Wire::Native);
-        if is_native && self.sessions.version(id).supports(Feature::ViewDigests) {
+        if is_native {
             self.monitor.stalls.record_request(self.cx.now, member, Some(epoch));
         }
     }

@@ -71,7 +71,6 @@ impl Seed {
         let outside = (!self.registry.seeds().contains_key(&me)).then_some((me, own_name));
         let named =
             self.registry.seeds().iter().map(|(id, record)| (*id, record.address.as_str())).chain(outside);
-        let leader_of = |election: &String| Some(self.registry.campaigns().get(election)?.first()?.member);
         let all = named.map(|(id, name)| {
             let is_reporting = others.contains(&id);
             let report =
@@ -82,11 +81,6 @@ impl Seed {
                 is_voter: self.registry.is_voter(id),
                 is_available: self.leadership.is_available(self.cx.now, &self.registry, id),
                 report,
-                ungranted_leaders: report
-                    .iter()
-                    .flat_map(|it| &it.leaders_without_grant)
-                    .filter_map(leader_of)
-                    .collect(),
                 observations: report
                     .map_or_else(|| is_reporting.then(Observations::default), SeedReport::observations),
             }

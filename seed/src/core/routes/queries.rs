@@ -12,7 +12,7 @@ use coterie_common::wire::message::{
     CloseReason, Evidence, ForwardedRequest, Outages, SeedChange, SeedFinding, SeedId, SeedMetrics,
     SeedStatus, SessionMessage, Vote,
 };
-use coterie_common::{Address, Epoch, Feature, MemberId, Role};
+use coterie_common::{Address, Epoch, MemberId, Role};
 
 use super::raise::OUTDATED;
 use super::rejoin_period;
@@ -210,7 +210,7 @@ impl Seed {
     pub(super) fn handle_status_request(&mut self, id: SessionId) {
         self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
         let outages = self.outages();
-        if outages != Outages::default() && self.sessions.version(id).supports(Feature::Outages) {
+        if outages != Outages::default() {
             self.sessions.send(&mut self.cx, id, SessionMessage::Outages(outages));
         }
         self.send_failures(id);

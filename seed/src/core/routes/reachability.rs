@@ -22,7 +22,7 @@ use coterie_common::wire::message::{
     Cause, DeathReport, MarkCount, MeshMessage, Reachability, ReachabilityProposal, SessionMessage,
     SilenceMessage, Subject, Vote, VoteReply,
 };
-use coterie_common::{Epoch, EventLine, Feature, MemberId, Rejection};
+use coterie_common::{Epoch, EventLine, MemberId, Rejection};
 
 use crate::core::effect::SessionId;
 use crate::core::entry::{Applied, ReachabilityRecord};
@@ -36,7 +36,6 @@ impl Seed {
     pub(super) fn vote_for_mark(&self, death: &VoteReply) -> Option<VoteReply> {
         let Subject::Death(member) = death.vote.subject else { return None };
         let is_needed = death.vote.finding.is_dead() == Some(true)
-            && self.registry.version().supports(Feature::Marks)
             && (self.can_hold_lease(member) || self.has_pause_tolerance(member))
             && !self.registry.marks().is_unreachable(member);
         is_needed.then(|| {
@@ -70,7 +69,7 @@ impl Seed {
         for to in self.registry.voters() {
             if to == self.leadership.me() {
                 self.voter.handle_reachability_proposal(&mut self.cx, &self.registry, to, proposal);
-            } else if self.leadership.versions_of(&self.cx, to).max.supports(Feature::Marks) {
+            } else {
                 self.cx.send_to_seed(to, MeshMessage::ReachabilityProposal(proposal));
             }
         }
@@ -109,14 +108,14 @@ impl Seed {
         self.voter.pause_tolerance(&self.cx, &self.registry, member).is_some()
     }
 
-    /// Returns whether a reported break may be a timeout, which must not end a tolerance. An older reporter names both
+    /// Returns whether a reported break may be a timeout, which must not end a tolerance. A JSON client names both
     /// alike.
     pub(super) fn may_be_timeout(&self, id: SessionId, report: &DeathReport) -> bool {
         let was_silent = self.registry.marks().is_unreachable(report.dead)
             || report.suspected.is_some_and(|at| report.timestamp.since(at) > SESSION_SILENCE_MAX.get());
         report.cause == Cause::ConnectionLost
             && was_silent
-            && !self.sessions.version(id).supports(Feature::PauseTolerance)
+            && self.sessions.is_json(id)
             && self.has_pause_tolerance(report.dead)
     }
 
@@ -136,13 +135,9 @@ impl Seed {
         }
         match self.leadership.leader() {
             Some(leader) if leader == self.leadership.me() => self.handle_member_returned(member),
-            Some(leader)
-                if self.leadership.versions_of(&self.cx, leader).max.supports(Feature::PauseTolerance) =>
-            {
-                self.cx.send_to_seed(leader, MeshMessage::MemberReturned(member));
-            }
+            Some(leader) => self.cx.send_to_seed(leader, MeshMessage::MemberReturned(member)),
             // The next leader probes every marked member.
-            Some(_) | None => {}
+            None => {}
         }
     }
 
@@ -190,7 +185,7 @@ impl Seed {
     }
 
     fn send_mark_count(&mut self, id: SessionId, members: usize, includes_receiver: bool) {
-        if members > 0 && self.sessions.version(id).supports(Feature::MarkCounts) {
+        if members > 0 {
             let count = MarkCount {
                 epoch: self.registry.epoch(),
                 members: members as u64,

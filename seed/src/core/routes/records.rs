@@ -2,7 +2,7 @@
 
 use coterie_common::base::limits::{CAMPAIGNS_PER_MEMBER_MAX, SUBSCRIPTIONS_MAX, TAG_BYTES_MAX};
 use coterie_common::state::election::check_name;
-use coterie_common::state::record::{Record, RecordAnswer, Topic, cluster_too_old};
+use coterie_common::state::record::{Record, RecordAnswer, Topic};
 use coterie_common::state::shard_group::GroupSummary;
 use coterie_common::wire::message::{
     Answer, CloseReason, ForwardedRequest, OwnAction, OwnRequest, SessionMessage,
@@ -19,28 +19,20 @@ impl Seed {
     ///
     /// If the member's join is not applied here yet, it retries.
     pub(super) fn handle_own_request(&mut self, id: SessionId, request: OwnRequest) {
-        let (feature, is_valid) = match &request.action {
-            OwnAction::Leave(_) => ("leaves", true),
-            OwnAction::Update(update) => ("tags", tag_bytes(&update.tags) <= TAG_BYTES_MAX),
-            OwnAction::Campaigns(update) => ("elections", update.is_valid()),
+        let is_valid = match &request.action {
+            OwnAction::Leave(_) => true,
+            OwnAction::Update(update) => tag_bytes(&update.tags) <= TAG_BYTES_MAX,
+            OwnAction::Campaigns(update) => update.is_valid(),
             OwnAction::FailedCampaigns { update, failed } => {
-                ("failed campaigns", update.is_valid() && failed.len() <= CAMPAIGNS_PER_MEMBER_MAX)
+                update.is_valid() && failed.len() <= CAMPAIGNS_PER_MEMBER_MAX
             }
-            OwnAction::Services(update) => ("services", update.check().is_ok()),
-            OwnAction::Record(update) => (update.record.kind().name(), update.record.check().is_ok()),
+            OwnAction::Services(update) => update.check().is_ok(),
+            OwnAction::Record(update) => update.record.check().is_ok(),
         };
         let member = request.member();
         // A correct peer checks its request before it sends.
         if !is_valid || !request.claims.is_valid() || self.sessions.member_on(id) != Some(member) {
             return self.cx.count(Counter::FramesOutOfPlace);
-        }
-        if self.registry.version() < request.version() {
-            // A seed that is not ready may not have applied the upgrade yet. The peer retries.
-            if self.leadership.is_ready(self.cx.now, &self.registry) {
-                let rejection = cluster_too_old(feature, request.version(), self.registry.version());
-                self.answer_own_request(id, request.action, Answer::Rejected(rejection));
-            }
-            return;
         }
         match self.registry.member(member) {
             Some(known) if request.is_signed_by(known.life) => {
@@ -70,7 +62,9 @@ impl Seed {
                 SessionMessage::ServicesRejected { sequence: update.sequence, rejection }
             }
             (OwnAction::Campaigns(update) | OwnAction::FailedCampaigns { update, .. }, result) => {
-                let result = result.and_then(|()| self.report_refused_campaigns(id, &update));
+                if result.is_ok() {
+                    self.report_refused_campaigns(id, &update);
+                }
                 SessionMessage::CampaignsUpdated { sequence: update.sequence, result }
             }
             (OwnAction::Record(update), Ok(())) if !self.registry.records().has_applied(&update) => {

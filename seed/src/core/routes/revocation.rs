@@ -26,9 +26,6 @@ impl Seed {
         let exists = revoked.member().is_none_or(|member| self.registry.member(member).is_some());
         let rejection = match (self.registry.cluster(), &self.cx.config.keys.own) {
             _ if !exists => RejectReason::NotMember.into(),
-            _ if self.registry.is_secure() && revoked.version() > self.registry.version() => {
-                self.revocation_needs_upgrade(revoked)
-            }
             (Some(cluster), Some(key)) if self.registry.is_secure() => {
                 let revocation = Revocation::new(cluster, &key.secret, self.leadership.me(), revoked);
                 if self.withhold_revocation(id, revoked) {
@@ -71,11 +68,6 @@ impl Seed {
                 }
             }
         }
-    }
-
-    /// Returns the rejection of a revocation that the cluster version does not allow.
-    pub(super) fn revocation_needs_upgrade(&self, revoked: Revoked) -> Rejection {
-        self.registry.upgrade_rejection("--keep-token", revoked.version())
     }
 
     fn reject_revocation(&mut self, id: SessionId, rejection: Rejection) {

@@ -12,21 +12,10 @@ use crate::core::entry::Body;
 use crate::core::forwarding::Caller;
 use crate::core::monitor::Gap;
 use crate::core::monitor::seeds::{LEASE, NO_LEASE};
-use crate::core::request::RequestId;
 
 impl Seed {
     pub(super) fn submit_note(&mut self, note: Note) {
-        let version = if let Note::Upgrade(target, _) = note { target } else { self.registry.version() };
-        if version >= note.version() {
-            self.forward(ForwardedRequest::Note(Box::new(note)), Caller::Seed);
-        }
-    }
-
-    /// Proposes a note as the leader. The sender repeats one that arrives before the upgrade.
-    pub(super) fn open_note(&mut self, note: Box<Note>, request: RequestId) {
-        if self.registry.version() >= note.version() {
-            self.leader.seed_changes.propose(&mut self.cx, Body::Note(note), request);
-        }
+        self.forward(ForwardedRequest::Note(Box::new(note)), Caller::Seed);
     }
 
     pub(super) fn handle_note_applied(&mut self, index: u64, body: &Body) {

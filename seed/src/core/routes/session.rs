@@ -79,17 +79,6 @@ impl Seed {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(OUTDATED.to_owned()));
         }
         let Class::ToSeed(limit) = message.class() else { return self.cx.count(Counter::FramesOutOfPlace) };
-        // Only these requests of older clients lead to a view, which may be too large for them.
-        let leads_to_view = matches!(
-            message,
-            SessionMessage::Open { .. }
-                | SessionMessage::Observe { .. }
-                | SessionMessage::ListRequest { .. }
-                | SessionMessage::ChangesSince(_)
-        );
-        if leads_to_view && let Err(rejection) = self.check_receives_views(id) {
-            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(rejection.detail));
-        }
         let Some(message) = self.apply_rate_limit(id, limit, message) else { return };
         match message {
             SessionMessage::Cluster(theirs) => {
@@ -153,7 +142,9 @@ impl Seed {
             }
             SessionMessage::SeedsRequest => self.handle_seeds_request(id),
             SessionMessage::TokensRequest => self.handle_tokens_request(id),
-            SessionMessage::EnableLargeViews => self.handle_enable_large_views(id),
+            SessionMessage::EnableLargeViews => {
+                self.forward(ForwardedRequest::LargeViews, Caller::Session(id))
+            }
             SessionMessage::CapacityRequest => {
                 let capacity = self.capacity();
                 self.sessions.send(&mut self.cx, id, SessionMessage::Capacity(capacity));
@@ -167,10 +158,7 @@ impl Seed {
     // ---- members ----
 
     fn handle_register(&mut self, id: SessionId, joiner: Joiner) {
-        let checked = self
-            .check_receives_views(id)
-            .and_then(|()| self.check_restriction(&joiner))
-            .and_then(|()| check_tags(&joiner));
+        let checked = self.check_restriction(&joiner).and_then(|()| check_tags(&joiner));
         self.submit_registration(id, joiner, checked);
     }
 
@@ -225,7 +213,7 @@ impl Seed {
 
     fn handle_open(&mut self, id: SessionId, member: MemberId, run_id: RunId, epoch: Epoch) {
         if self.sessions.check_open(&mut self.cx, &self.registry, id, member, run_id) {
-            self.note_open(id, member, epoch);
+            self.note_open(member, epoch);
             self.announce_marks(id, Some(member), epoch);
             self.sessions.handle_open(&mut self.cx, &self.registry, &self.presence, id, member, epoch);
             self.grant_for_last_ping(id);

@@ -3,18 +3,17 @@
 //! Any message here may be dropped, because the member retries. The requests therefore stay out of the table of
 //! forwarded requests, where the renewal of a large fleet would displace death reports.
 
-use coterie_common::state::record::cluster_too_old;
 use coterie_common::wire::message::{
     MeshMessage, Renewal, RenewalBallotMessage, RenewalMessage, RenewalVotes, SeedId, SessionMessage,
 };
-use coterie_common::{EventLine, Feature, MemberId, RejectReason, Rejection};
+use coterie_common::{EventLine, MemberId, RejectReason, Rejection};
 
 use crate::core::effect::SessionId;
 use crate::core::entry::{Applied, Body};
 use crate::core::{Counter, Seed};
 
 impl Seed {
-    /// Passes a member's renewal to the leader. Below version 6, this seed only checks the token.
+    /// Passes a member's renewal to the leader.
     pub(super) fn handle_renewal_message(&mut self, id: SessionId, message: RenewalMessage) {
         let renewal = match message {
             RenewalMessage::Present(renewal) if self.sessions.member_on(id) == Some(renewal.member) => {
@@ -29,20 +28,8 @@ impl Seed {
         if !is_valid {
             return self.cx.count(Counter::RequestsDropped);
         }
-        let version = self.registry.version();
-        // An older leader could not decode an operator's token.
-        if version.supports(Feature::TokenRenewals) && renewal.token.operator().is_none() {
-            if let Some(leader) = self.leadership.leader() {
-                self.send_renewal_message(leader, RenewalBallotMessage::Request(renewal));
-            }
-        } else if self.is_ready() {
-            let checked = self.registry.check_renewal(&renewal, Some(self.cx.system_time()));
-            let result = checked.and(Err(cluster_too_old(
-                "token renewals",
-                Feature::TokenRenewals.version(),
-                version,
-            )));
-            self.answer_renewal(renewal.member, renewal.sequence, &result);
+        if let Some(leader) = self.leadership.leader() {
+            self.send_renewal_message(leader, RenewalBallotMessage::Request(renewal));
         }
     }
 
@@ -71,7 +58,7 @@ impl Seed {
 
     /// Answers, proposes or opens a ballot on a renewal that the seed `via` has passed to this one as the leader.
     fn open_renewal(&mut self, via: SeedId, renewal: Box<Renewal>) {
-        if !self.leadership.leads() || !self.registry.version().supports(Feature::TokenRenewals) {
+        if !self.leadership.leads() {
             return;
         }
         let Renewal { member, sequence, .. } = *renewal;
@@ -120,17 +107,15 @@ impl Seed {
 
     fn answer_renewal(&mut self, member: MemberId, sequence: u64, result: &Result<(), Rejection>) {
         for id in self.sessions.of(member) {
-            if self.sessions.version(id).supports(Feature::TokenRenewals) {
-                let answer = RenewalMessage::Answer { sequence, result: result.clone() };
-                self.sessions.send(&mut self.cx, id, SessionMessage::Renewal(answer));
-            }
+            let answer = RenewalMessage::Answer { sequence, result: result.clone() };
+            self.sessions.send(&mut self.cx, id, SessionMessage::Renewal(answer));
         }
     }
 
     fn send_renewal_message(&mut self, to: SeedId, message: RenewalBallotMessage) {
         if to == self.leadership.me() {
             self.handle_renewal_ballot_message(to, message);
-        } else if self.leadership.versions_of(&self.cx, to).max.supports(Feature::TokenRenewals) {
+        } else {
             self.cx.send_to_seed(to, MeshMessage::Renewal(message));
         }
     }

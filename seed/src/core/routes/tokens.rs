@@ -5,8 +5,8 @@ use coterie_common::wire::message::{
     Answer, CloseReason, ForwardedRequest, Joiner, Note, RenewalMessage, SessionMessage, TokenRecordMessage,
 };
 use coterie_common::{
-    CampaignUpdate, Feature, MemberId, RejectReason, Rejection, ServiceUpdate, Timestamp, Token,
-    TokenRenewals, TokenSummary,
+    CampaignUpdate, MemberId, RejectReason, Rejection, ServiceUpdate, Timestamp, Token, TokenRenewals,
+    TokenSummary,
 };
 
 use crate::core::Seed;
@@ -17,11 +17,10 @@ use crate::core::forwarding::Caller;
 const TOKENS_PER_MESSAGE: usize = 128;
 
 impl Seed {
-    /// Checks a joiner's restricted token before it is forwarded, because an older seed could not decode it.
+    /// Checks a joiner's restricted token before it is forwarded.
     pub(super) fn check_restriction(&self, joiner: &Joiner) -> Result<(), Rejection> {
-        let is_behind = self.registry.version() < joiner.version() || !self.registry.is_secure();
-        if joiner.scope().is_some() && is_behind && !self.is_ready() {
-            // This seed may not have applied the upgrade or the keys yet.
+        if joiner.scope().is_some() && !self.registry.is_secure() && !self.is_ready() {
+            // This seed may not have applied the keys yet.
             return Err(Rejection::new(RejectReason::NoQuorum, "this seed is not ready; retry later"));
         }
         self.registry.check_restriction(joiner)
@@ -30,45 +29,26 @@ impl Seed {
     /// Sends a member its scope, before its admission.
     pub(super) fn announce_scope(&mut self, id: SessionId, member: MemberId) {
         if let Some(scope) = self.registry.scope_of(member).cloned()
-            && self.sessions.version(id).supports(Feature::RestrictedTokens)
+            && !self.sessions.is_json(id)
         {
             self.sessions.send(&mut self.cx, id, SessionMessage::Scope(scope));
         }
     }
 
-    /// Reports the refused campaigns of a committed update, and returns the result for the whole update.
-    ///
-    /// An older client receives the first refusal as that result. It then withdraws all its unconfirmed campaigns.
-    pub(super) fn report_refused_campaigns(
-        &mut self,
-        id: SessionId,
-        update: &CampaignUpdate,
-    ) -> Result<(), Rejection> {
-        let refused = self.registry.refused_campaigns(update);
-        match refused.first() {
-            None => {}
-            Some((_, first)) if !self.sessions.version(id).supports(Feature::RestrictedTokens) => {
-                return Err(first.clone());
-            }
-            Some(_) => {
-                let message = SessionMessage::CampaignsRefused { sequence: update.sequence, refused };
-                self.sessions.send(&mut self.cx, id, message);
-            }
+    /// Reports the refused campaigns of a committed update.
+    pub(super) fn report_refused_campaigns(&mut self, id: SessionId, update: &CampaignUpdate) {
+        let (sequence, refused) = (update.sequence, self.registry.refused_campaigns(update));
+        if !refused.is_empty() {
+            self.sessions.send(&mut self.cx, id, SessionMessage::CampaignsRefused { sequence, refused });
         }
-        Ok(())
     }
 
-    /// Reports the refused services of a committed update. An older client receives the first refusal as a rejection.
+    /// Reports the refused services of a committed update.
     pub(super) fn report_refused_services(&mut self, id: SessionId, update: &ServiceUpdate) {
         let (sequence, refused) = (update.sequence, self.registry.refused_services(update));
-        let message = match refused.first() {
-            None => return,
-            Some((_, first)) if !self.sessions.version(id).supports(Feature::RestrictedTokens) => {
-                SessionMessage::ServicesRejected { sequence, rejection: first.clone() }
-            }
-            Some(_) => SessionMessage::ServicesRefused { sequence, refused },
-        };
-        self.sessions.send(&mut self.cx, id, message);
+        if !refused.is_empty() {
+            self.sessions.send(&mut self.cx, id, SessionMessage::ServicesRefused { sequence, refused });
+        }
     }
 
     /// Returns the tokens of the registry and those with which non-members have read from this seed, ordered by expiry.
@@ -85,12 +65,9 @@ impl Seed {
     pub(super) fn handle_token_record(&mut self, id: SessionId, token: &Token) {
         let note = Note::of_token(token.id(), token.record());
         let rejection = match self.registry.check_valid(token, self.cx.system_time()) {
-            // A seed that catches up may not know the signer or the cluster version yet.
+            // A seed that catches up may not know the signer yet.
             _ if !self.is_ready() => Rejection::new(RejectReason::NoQuorum, "this seed is not ready"),
             Err(rejection) => rejection,
-            Ok(()) if note.version() > self.registry.version() => {
-                self.registry.upgrade_rejection("the record of such a token", note.version())
-            }
             // An entry would change nothing.
             Ok(()) if !self.registry.lacks_token_record(token.id()) => {
                 return self.answer_token_record(
@@ -121,12 +98,11 @@ impl Seed {
         if let Some(reason) = self.unavailable_reason() {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
         }
-        let mut tokens = self.tokens();
-        self.sessions.convert_tokens(id, &mut tokens);
+        let tokens = self.tokens();
         for part in tokens.chunks(TOKENS_PER_MESSAGE).chain([[].as_slice()]) {
             let renewed = part.iter().filter(|token| token.renewals != TokenRenewals::default());
             let renewals: Vec<_> = renewed.map(|token| (token.id, token.renewals.clone())).collect();
-            if !renewals.is_empty() && self.sessions.version(id).supports(Feature::TokenRenewals) {
+            if !renewals.is_empty() {
                 self.sessions.send(
                     &mut self.cx,
                     id,
@@ -134,7 +110,7 @@ impl Seed {
                 );
             }
             let kept: Vec<_> = part.iter().filter(|token| token.is_kept).map(|token| token.id).collect();
-            if !kept.is_empty() && self.sessions.version(id).supports(Feature::RecordedTokens) {
+            if !kept.is_empty() {
                 let message = SessionMessage::TokenRecord(TokenRecordMessage::Kept(kept));
                 self.sessions.send(&mut self.cx, id, message);
             }

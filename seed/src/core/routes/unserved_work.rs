@@ -1,6 +1,5 @@
 //! Routes that list the services, elections and shards that no member serves, in the cases that only a seed can see.
 
-use coterie_common::Feature;
 use coterie_common::wire::message::{Failures, Outages, SessionMessage};
 
 use crate::core::Seed;
@@ -35,10 +34,10 @@ impl Seed {
         }
     }
 
-    /// Sends the failures to a session that supports them, if there are any.
+    /// Sends the failures to a session, if there are any.
     pub(super) fn send_failures(&mut self, id: SessionId) {
         let failures = self.failures();
-        if failures != Failures::default() && self.sessions.version(id).supports(Feature::FailedWork) {
+        if failures != Failures::default() {
             self.sessions.send(&mut self.cx, id, SessionMessage::Failures(Box::new(failures)));
         }
     }

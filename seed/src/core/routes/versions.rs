@@ -1,10 +1,9 @@
 //! Routes for version negotiation on sessions, and for raising the cluster version.
 //!
-//! The receiving seed and the leader both check an upgrade. The first check also works if the leader is too old to
-//! decode the request. Members never block an upgrade, because each session negotiates its own version.
+//! The receiving seed and the leader both check an upgrade. Members never block an upgrade, because each session negotiates its own version.
 
-use coterie_common::wire::message::{Answer, CloseReason, ForwardedRequest, Note, SessionMessage};
-use coterie_common::{Build, EventLine, Feature, RejectReason, Rejection, Version};
+use coterie_common::wire::message::{Answer, CloseReason, ForwardedRequest, SessionMessage};
+use coterie_common::{Build, EventLine, RejectReason, Rejection, Version};
 
 use crate::core::Seed;
 use crate::core::effect::SessionId;
@@ -54,11 +53,6 @@ impl Seed {
         } else if let Err(rejection) = self.leadership.check_upgrade(&self.cx, &self.registry, target) {
             Err(rejection)
         } else {
-            if let Some(actor) =
-                self.sessions.actor(id).filter(|_| !self.registry.version().supports(Feature::History))
-            {
-                self.submit_note(Note::Upgrade(target, actor.clone()));
-            }
             return self.forward(ForwardedRequest::Upgrade(target), Caller::Session(id));
         };
         self.sessions.send(&mut self.cx, id, SessionMessage::Upgraded(answer));
@@ -83,7 +77,6 @@ impl Seed {
             self.cx.log(EventLine::new("UPGRADED").show("from", before).show("to", version));
         }
         if version > before {
-            // A member repeats an earlier rejection to its application until it learns of the upgrade.
             self.sessions.send_cluster_version_to_members(&mut self.cx, &self.registry);
         }
         let requests = self.leader.seed_changes.close(body);

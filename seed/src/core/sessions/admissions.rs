@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::wire::message::{Registration, SessionMessage, TransferMessage};
-use coterie_common::{Epoch, Feature, MemberId, Wire};
+use coterie_common::{Epoch, MemberId, Wire};
 
 use super::{Session, Sessions};
 use crate::core::coalesce::Coalescer;
@@ -35,9 +35,7 @@ pub(super) struct Admissions {
 }
 
 fn gets_compressed_view(session: &Session) -> bool {
-    session.wire == Wire::Native
-        && session.version.supports(Feature::Compression)
-        && session.resumes_from.is_none()
+    session.wire == Wire::Native && session.resumes_from.is_none()
 }
 
 impl Sessions {

@@ -1,11 +1,9 @@
 //! Sends the part of the catalog that belongs to a view or to view changes, directly before that message.
-//!
-//! `older` has the forms for the sessions below version 6.
 
 use std::sync::Arc;
 
 use coterie_common::wire::message::SessionMessage;
-use coterie_common::{CatalogUpdate, Epoch, Feature, MemberInstances};
+use coterie_common::{CatalogUpdate, Epoch, MemberInstances};
 
 use super::Sessions;
 use crate::core::context::Context;
@@ -16,7 +14,7 @@ impl Sessions {
     /// Sends the services that belong to a whole view.
     pub(super) fn send_whole_catalog(&self, cx: &mut Context, registry: &Registry, to: &[SessionId]) {
         if !to.is_empty() {
-            self.send_catalog(cx, registry, to, registry.whole_catalog(), None);
+            self.send_catalog(cx, to, registry.whole_catalog(), None);
         }
     }
 
@@ -35,17 +33,15 @@ impl Sessions {
     pub(super) fn send_catalog(
         &self,
         cx: &mut Context,
-        registry: &Registry,
         to: &[SessionId],
         update: Option<CatalogUpdate>,
         previous: Option<Epoch>,
     ) {
         let Some(mut update) = update else { return };
-        self.send_older_instances(cx, registry, to, &update);
+        let to = self.native(to.iter().copied());
         if !update.instances.is_empty() {
-            self.send_instances(cx, to, std::mem::take(&mut update.instances), previous);
+            self.send_instances(cx, &to, std::mem::take(&mut update.instances), previous);
         }
-        let to = self.send_older_advertisements(cx, to, &update);
         Self::send_shared(cx, to, SessionMessage::Catalog(Arc::new(update)));
     }
 
@@ -57,14 +53,13 @@ impl Sessions {
         mut records: Vec<Arc<MemberInstances>>,
         previous: Option<Epoch>,
     ) {
-        let to = self.supporting(to, Feature::InstanceChanges);
         let changes =
             previous.map_or_else(Vec::new, |it| self.recent_instances.extract_changes(it, &mut records));
         if !records.is_empty() {
-            Self::send_shared(cx, to.clone(), SessionMessage::Instances(records.into()));
+            Self::send_shared(cx, to.to_vec(), SessionMessage::Instances(records.into()));
         }
         if !changes.is_empty() {
-            Self::send_shared(cx, to, SessionMessage::InstanceChanges(changes.into()));
+            Self::send_shared(cx, to.to_vec(), SessionMessage::InstanceChanges(changes.into()));
         }
     }
 }

@@ -28,13 +28,12 @@ impl Sessions {
         Some(previous)
     }
 
-    /// Sends the leaders on those of `sessions` that support them. Both ends start without any.
+    /// Sends the leaders on the native ones of `sessions`. Both ends start without any.
     pub(super) fn send_leaders(&self, cx: &mut Context, sessions: impl IntoIterator<Item = SessionId>) {
         let needs_lease = !cx.config.lease.is_zero();
         let message = SessionMessage::Leaders { leaders: Arc::clone(&self.leaders), needs_lease };
         if self.leaders.epoch > Epoch(0) {
-            let to = sessions.into_iter().filter(|id| self.version(*id) >= message.version()).collect();
-            Self::send_shared(cx, to, message);
+            Self::send_shared(cx, self.native(sessions), message);
         }
     }
 }

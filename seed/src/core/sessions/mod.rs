@@ -14,7 +14,6 @@ mod digests;
 mod json;
 mod leaders;
 mod member_index;
-mod older;
 mod pings;
 mod push;
 mod rate;
@@ -331,6 +330,11 @@ impl Sessions {
     /// Sends a message on a session.
     pub(crate) fn send(&self, cx: &mut Context, to: SessionId, message: SessionMessage) {
         cx.emit(Effect::Send { to, message: Message::Session(message) });
+    }
+
+    /// Returns those of `sessions` that use the binary protocol.
+    fn native(&self, sessions: impl IntoIterator<Item = SessionId>) -> Vec<SessionId> {
+        sessions.into_iter().filter(|id| self.all.get(id).is_some_and(|it| !it.is_json())).collect()
     }
 
     /// Sends a message on several sessions, which share its encoding.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::wire::message::{CloseReason, MemberProgress, SessionMessage};
-use coterie_common::{Address, Change, Epoch, Feature, Instant, MemberId, Message, RunId};
+use coterie_common::{Address, Change, Epoch, Instant, MemberId, Message, RunId};
 
 use super::recent_changes::{RecentChanges, unshare_member};
 use super::recent_instances::RecentInstances;
@@ -156,7 +156,7 @@ impl Sessions {
                 self.send_whole_to(cx, registry, presence, &to);
                 continue;
             };
-            self.send_catalog(cx, registry, &to, registry.catalog_since(previous, &stored), Some(previous));
+            self.send_catalog(cx, &to, registry.catalog_since(previous, &stored), Some(previous));
             let compact = self.recent.compact(&stored);
             let (mut to_compact, mut to_full) = (Vec::new(), Vec::new());
             for id in to {
@@ -232,7 +232,7 @@ impl Sessions {
                 // Subscribe the session to pushes, even if its peer has not been readmitted yet.
                 self.session(id).sent_epoch.get_or_insert(to);
                 // The client may have failed to apply changes of single instances, so it gets whole records.
-                self.send_catalog(cx, registry, &[id], registry.catalog_since(epoch, &changes), None);
+                self.send_catalog(cx, &[id], registry.catalog_since(epoch, &changes), None);
                 self.send(cx, id, SessionMessage::Changes { previous: epoch, epoch: to, changes });
             }
             None => self.send_whole(cx, registry, presence, id),
@@ -241,8 +241,8 @@ impl Sessions {
 
     // ---- whole views ----
 
-    /// Sends the members and their degrees, excluding the requester. A native member of version 5 also gets the catalog,
-    /// which it compares with its own. An older one would apply it to the next changes.
+    /// Sends the members and their degrees, excluding the requester. A native member also gets the catalog,
+    /// which it compares with its own.
     pub(crate) fn send_list(
         &mut self,
         cx: &mut Context,
@@ -255,8 +255,7 @@ impl Sessions {
         // A JSON client names itself in its request. A native peer is identified by its session.
         let is_peer_list = session.is_json();
         let requester = requester.or(session.member.map(|member| member.address));
-        let compares_catalog =
-            !is_peer_list && session.member.is_some() && session.version.supports(Feature::Instances);
+        let compares_catalog = !is_peer_list && session.member.is_some();
         self.push_to(cx, registry, presence, &[id]);
         let mut roster = self.rosters.get(cx, registry, presence, is_peer_list);
         if requester.is_some_and(|requester| registry.at(requester).is_some()) {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use coterie_common::base::limits::{RELAY_BYTES_MAX, RELAY_TIME_MAX, RELAYS_MAX};
 use coterie_common::wire::message::{CloseReason, Relay, SessionMessage};
-use coterie_common::{Address, Feature, Instant, Wire};
+use coterie_common::{Address, Instant, Wire};
 
 use super::Sessions;
 use super::silence::silence_max;
@@ -98,11 +98,6 @@ impl Sessions {
         };
         self.relays.next_session = session.0.wrapping_add(1);
         let (content, via) = (broadcast.content.clone(), broadcast.via.clone());
-        if !self.version(session).supports(Feature::BroadcastRepair) {
-            self.send(cx, session, SessionMessage::Broadcast { content, via });
-            self.send(cx, broadcast.observer, SessionMessage::BroadcastResult(Ok(peer)));
-            return true;
-        }
         self.relays.last_number += 1;
         let number = self.relays.last_number;
         self.relays.pending.insert(number, Pending { broadcast, session, peer });
@@ -111,7 +106,7 @@ impl Sessions {
         true
     }
 
-    /// Chooses a native peer. Responsive peers come first, and then those that acknowledge. Equal peers take turns.
+    /// Chooses a native peer. Responsive peers come first. Equal peers take turns.
     fn choose_peer(
         &self,
         cx: &Context,
@@ -124,13 +119,15 @@ impl Sessions {
             let member = registry.member(session.member?)?;
             let is_unresponsive = session.is_quiet(cx.now, silence)
                 || session.relayed_at.is_some_and(|at| cx.now.since(at) >= ANSWER_OVERDUE_AFTER);
-            let rank = (is_unresponsive, !session.version.supports(Feature::BroadcastRepair));
             (session.wire == Wire::Native && !excluded.contains(id))
-                .then_some((rank, (*id, member.id.address)))
+                .then_some((is_unresponsive, (*id, member.id.address)))
         });
-        // The first peer usually has the best rank, which saves a scan of all sessions.
-        let best = peers.clone().find(|(rank, _)| *rank == (false, false));
-        best.or_else(|| peers.min_by_key(|(rank, _)| *rank)).map(|(_, peer)| peer)
+        // The first peer is usually responsive, which saves a scan of all sessions.
+        peers
+            .clone()
+            .find(|(is_unresponsive, _)| !is_unresponsive)
+            .or_else(|| peers.clone().next())
+            .map(|(_, peer)| peer)
     }
 
     /// Handles a peer's answer. Ignores a late one, and one from a session that did not get the request.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coterie_common::history::Actor;
 use coterie_common::state::record::Topic;
 use coterie_common::wire::message::{ClusterId, ViewDigest};
-use coterie_common::{Build, Epoch, Feature, Instant, LocalHealth, MemberId, Version, Wire};
+use coterie_common::{Build, Epoch, Instant, LocalHealth, MemberId, Version, Wire};
 
 use super::rate::RateLimiter;
 
@@ -15,8 +15,6 @@ use super::rate::RateLimiter;
 pub(super) struct Session {
     /// The wire format that the other end uses.
     pub(super) wire: Wire,
-    /// The highest version that both ends support.
-    pub(super) version: Version,
     /// The other end's statement about its program, if it made one.
     pub(super) build: Option<Build>,
     /// The origin of the connection, once it has made an operator's request.
@@ -98,7 +96,6 @@ impl Session {
     pub(super) fn new(now: Instant, wire: Wire) -> Self {
         Session {
             wire,
-            version: Version::FIRST,
             build: None,
             actor: None,
             sent_cluster_version: None,
@@ -135,7 +132,7 @@ impl Session {
 
     /// Returns whether the other end is a member that accepts `CompactChanges`.
     pub(super) fn accepts_compact_changes(&self) -> bool {
-        self.member.is_some() && self.version.supports(Feature::CompactPushes)
+        self.member.is_some() && !self.is_json()
     }
 
     /// Returns whether half of the silence timeout has passed, so that a ping is overdue.

@@ -2,7 +2,7 @@
 
 use coterie_common::history::Actor;
 use coterie_common::wire::message::{MemberReport, SessionMessage, ViewDigest};
-use coterie_common::{Build, Feature, Message, Version, VersionRange};
+use coterie_common::{Build, Message, VersionRange};
 
 use super::Sessions;
 use crate::core::context::Context;
@@ -10,28 +10,6 @@ use crate::core::effect::{Effect, SessionId};
 use crate::core::registry::Registry;
 
 impl Sessions {
-    /// Returns the version that both ends of a session support.
-    pub(crate) fn version(&self, id: SessionId) -> Version {
-        self.all.get(&id).map_or(Version::FIRST, |session| session.version)
-    }
-
-    /// Returns those of `sessions` that support `feature`.
-    pub(super) fn supporting(&self, sessions: &[SessionId], feature: Feature) -> Vec<SessionId> {
-        sessions.iter().copied().filter(|id| self.version(*id).supports(feature)).collect()
-    }
-
-    /// Returns whether the client on a session can receive large views. A JSON client gets a sample.
-    pub(crate) fn supports_large_views(&self, id: SessionId) -> bool {
-        self.all
-            .get(&id)
-            .is_some_and(|session| session.is_json() || session.version.supports(Feature::LargeViews))
-    }
-
-    /// Returns the sessions whose clients cannot receive large views.
-    pub(crate) fn without_large_views(&self) -> impl Iterator<Item = SessionId> {
-        self.all.keys().copied().filter(|id| !self.supports_large_views(*id))
-    }
-
     /// Checks that the client on a session shares a version with this seed. A JSON client needs none.
     pub(crate) fn check_versions(&self, cx: &Context, id: SessionId) -> Result<(), String> {
         let Some(session) = self.all.get(&id).filter(|session| !session.is_json()) else { return Ok(()) };
@@ -49,10 +27,9 @@ impl Sessions {
             return;
         }
         let own = Build::own(cx.config.max_version);
-        let shared = own.versions.negotiate(build.versions);
+        let is_compatible = own.versions.negotiate(build.versions).is_ok();
         session.build = Some(build);
-        if let Ok(version) = shared {
-            session.version = version;
+        if is_compatible {
             cx.emit(Effect::Send { to: id, message: Message::Versions(own) });
         }
     }
@@ -60,7 +37,8 @@ impl Sessions {
     /// Announces the cluster version if the session does not have it yet.
     pub(crate) fn send_cluster_version(&mut self, cx: &mut Context, registry: &Registry, id: SessionId) {
         let (session, version) = (self.session(id), registry.version());
-        if session.version >= Version::OLDEST
+        let own = VersionRange::up_to(cx.config.max_version);
+        if session.build.as_ref().is_some_and(|build| own.negotiate(build.versions).is_ok())
             && registry.has_current_rules()
             && session.sent_cluster_version.replace(version) != Some(version)
         {

@@ -64,12 +64,7 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
             format!("the cluster already has the maximum of {MEMBERS_MAX} members"),
         ));
     }
-    let tags = joiner.member_tags();
-    registry.check_view_size(joiner.address, &tags)?;
-    if !tags.is_empty() {
-        // The tags of the replaced member still count, which is slightly too strict but simple.
-        registry.check_all_tags(tag_bytes(&tags))?;
-    }
+    registry.check_view_size(joiner.address, &joiner.member_tags())?;
     if registry.is_ended(joiner.address, joiner.run_id) {
         return Err(RejectReason::Ended.into());
     }

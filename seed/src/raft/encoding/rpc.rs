@@ -31,7 +31,7 @@ pub(in crate::raft) enum Request {
     },
     ReadIndex,
 
-    // ---- version 7; an older seed answers these with `Reply::Failed` ----
+    // ---- version 7 ----
     /// Measures the round trip.
     Ping(Extensions),
     /// Asks the leader of `term` for the digest of its entry at `index`.

@@ -1,7 +1,7 @@
 //! The format number that every store records.
 //!
-//! The format follows the highest cluster version of the entries and the snapshot in the store: versions 1 to 8 are
-//! formats 5 to 12. It changes in the transaction that changes the contents. An older release can therefore
+//! The format follows the highest cluster version of the entries and the snapshot in the store: versions 1 to 9 are
+//! formats 5 to 13. It changes in the transaction that changes the contents. An older release can therefore
 //! open the store exactly as long as it can read everything in it.
 
 use std::io;
@@ -15,6 +15,9 @@ use super::{LOG, META, disk_error, invalid, read_registry};
 use crate::raft::LogEntry;
 use crate::raft::encoding::decode_row;
 use crate::raft::encoding::read;
+
+/// The cluster version of release 0.1.0. A store without entries has its format, so that every release can open it.
+pub(super) const FIRST_VERSION: Version = Version(1);
 
 /// The difference between a format and its cluster version.
 const FORMAT_OFFSET: u32 = 4;
@@ -30,7 +33,7 @@ fn format_of(version: Version) -> u32 {
 pub(super) fn version_of(entry: &LogEntry) -> Version {
     match &entry.payload {
         EntryPayload::Normal(entry) => entry.version,
-        EntryPayload::Blank | EntryPayload::Membership(_) => Version::FIRST,
+        EntryPayload::Blank | EntryPayload::Membership(_) => FIRST_VERSION,
     }
 }
 
@@ -43,7 +46,7 @@ pub(super) fn check(database: &Database) -> io::Result<()> {
         let is_new = meta.get("identity").map_err(disk_error)?.is_none();
         match stored(&meta)? {
             Some(format) => check_supported(format).map_err(invalid)?,
-            None if is_new => set(&mut meta, Version::FIRST).map_err(disk_error)?,
+            None if is_new => set(&mut meta, FIRST_VERSION).map_err(disk_error)?,
             None => {
                 return Err(invalid(
                     "the store has no format version, so it predates the first release".to_owned(),
@@ -55,7 +58,7 @@ pub(super) fn check(database: &Database) -> io::Result<()> {
 }
 
 fn check_supported(format: u32) -> Result<(), String> {
-    let (first, latest) = (format_of(Version::FIRST), format_of(Version::LATEST));
+    let (first, latest) = (format_of(FIRST_VERSION), format_of(Version::LATEST));
     if format < first {
         Err(format!(
             "the store has format {format}, but this program supports formats {first}-{latest}; run the release that \
@@ -85,7 +88,7 @@ pub(super) fn set(meta: &mut MetaTable<'_>, version: Version) -> Result<(), redb
 
 /// Raises the format to that of `version`, unless it is already as high.
 pub(super) fn raise(meta: &mut MetaTable<'_>, version: Version) -> Result<(), redb::Error> {
-    if version > Version::FIRST && stored(meta)? < Some(format_of(version)) {
+    if version > FIRST_VERSION && stored(meta)? < Some(format_of(version)) {
         set(meta, version)?;
     }
     Ok(())
@@ -100,17 +103,17 @@ pub(super) fn delete_entries(
 ) -> Result<(), redb::Error> {
     let deleted_version = highest_version(log, &range)?;
     log.retain_in(range, |_, _| false)?;
-    if deleted_version == Version::FIRST {
+    if deleted_version == FIRST_VERSION {
         return Ok(());
     }
     let snapshot = meta.get("snapshot")?.map(|data| read_registry(data.value())).transpose()?;
-    let snapshot_version = snapshot.map_or(Version::FIRST, |registry| registry.version());
+    let snapshot_version = snapshot.map_or(FIRST_VERSION, |registry| registry.version());
     set(meta, highest_version(log, ..)?.max(snapshot_version))
 }
 
 /// Returns the highest cluster version of the entries in `range`.
 fn highest_version(log: &LogTable<'_>, range: impl KeyRange<u64>) -> Result<Version, redb::Error> {
-    let mut highest = Version::FIRST;
+    let mut highest = FIRST_VERSION;
     for row in log.range(range)? {
         let (_, entry) = row?;
         highest = highest.max(version_of(&decode_row(entry.value())?));

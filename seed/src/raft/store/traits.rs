@@ -5,7 +5,6 @@ use std::io;
 use std::ops::RangeBounds;
 
 use bytes::Bytes;
-use coterie_common::Version;
 use coterie_common::base::limits::APPEND_BYTES_MAX;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
@@ -70,7 +69,7 @@ impl RaftLogStorage<Types> for Store {
         I::IntoIter: OptionalSend,
     {
         let mut encoded = Vec::new();
-        let mut version = Version::FIRST;
+        let mut version = format::FIRST_VERSION;
         {
             let mut memory = lock(&self.shared.memory);
             for entry in entries {

@@ -73,7 +73,7 @@ pub(super) struct OpenConnection {
     pub(super) build: Option<Build>,
     /// Whether the other end has sent its reason for closing the connection.
     pub(super) has_close_reason: bool,
-    /// Whether this is a native session of version 7 or later.
+    /// Whether this is a native session whose client shares a version with this seed.
     pub(super) accepts_compression: bool,
 }
 

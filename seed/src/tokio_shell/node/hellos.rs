@@ -43,8 +43,8 @@ impl Node {
         let wants_versions = self.connections.get(id).is_some_and(|connection| {
             matches!(connection.kind, ConnectionKind::MeshOut(_)) || connection.build.is_some()
         });
-        if let Some(versions) = Message::announcement(self.options.max_version).filter(|_| wants_versions) {
-            self.send(id, &versions);
+        if wants_versions {
+            self.send(id, &Message::Versions(Build::own(self.options.max_version)));
         }
         let hello = Message::Mesh(MeshMessage::Hello(Box::new(self.hello())));
         self.send(id, &hello);

@@ -5,7 +5,7 @@ use coterie_common::base::clock::wall;
 use coterie_common::net::limiter::{Limit, host_of};
 use coterie_common::net::{ConnectionEvent, Failure, Stream};
 use coterie_common::wire::message::{CloseReason, MeshMessage, OperatorMessage, SessionMessage};
-use coterie_common::{Feature, Message, Wire};
+use coterie_common::{Message, VersionRange, Wire};
 
 use super::Node;
 use super::access::{Access, Verdict};
@@ -277,8 +277,8 @@ impl Node {
         if let Some(connection) = self.connections.get_mut(id)
             && let Some(build) = connection.build.take()
         {
-            let version = build.versions.max.min(self.options.max_version);
-            connection.accepts_compression = wire == Wire::Native && version.supports(Feature::Compression);
+            let own = VersionRange::up_to(self.options.max_version);
+            connection.accepts_compression = wire == Wire::Native && own.negotiate(build.versions).is_ok();
             self.step(Input::Session { session: SessionId(id), wire, message: Message::Versions(build) });
         }
         let Some(message) = self.unless_held(id, wire, message) else { return };

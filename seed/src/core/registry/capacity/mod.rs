@@ -1,17 +1,16 @@
 //! The limits on the size of the view and the catalog.
 //!
-//! Below version 5, all tags share one limit. From version 5 on, each member has an allowance, and only the tags above it
-//! draw on a shared pool. The allowances of all possible members exceed one message, so the view has a limit of its own.
-//!
-//! The view and the catalog fit the messages of every release, until an operator enables large views.
+//! Each member has an allowance of tags, and only the tags above it draw on a shared pool. The allowances of all possible
+//! members exceed one message, so the view has a limit of its own.
 
 use coterie_common::base::limits::{ALL_TAGS_BYTES_MAX, MEMBERS_MAX, TAG_ALLOWANCE_BYTES, TAG_POOL_BYTES};
 use coterie_common::wire::message::{Capacity, ResourceUse};
-use coterie_common::{Address, Feature, Member, RejectReason, Rejection, Tags, tag_bytes};
+use coterie_common::{Address, Member, RejectReason, Rejection, Tags, tag_bytes};
 
 use super::Registry;
 use super::instances::Usage;
 use super::limits::Limits;
+use super::replay::Rule;
 
 /// The longest encoding of a member with an IPv4 address and of its degree, without tags.
 const IPV4_MEMBER_BYTES: usize = 42;
@@ -25,7 +24,7 @@ const SERVICE_BYTES: usize = 20;
 /// The shortest length whose encoding takes three bytes instead of one.
 const LONG_LENGTH: usize = 251;
 
-/// The bytes that one member, or all of them, count against the limits of version 5.
+/// The bytes that one member, or all of them, count against the limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct ViewSize {
     /// The tags above the allowance.
@@ -66,17 +65,14 @@ impl ViewSize {
 }
 
 impl Registry {
-    /// Returns whether an operator has enabled large views. They stay enabled, also after a recovery or a restore.
+    /// Returns whether the log has enabled large views. Only the log of an earlier release lacks them, until a leader of this
+    /// release proposes them.
     pub fn has_large_views(&self) -> bool {
         self.has_large_views
     }
 
     pub(super) fn limits(&self) -> Limits {
-        if self.has_large_views {
-            Limits::LARGE
-        } else {
-            Limits { can_be_raised: self.version.supports(Feature::LargeViews), ..Limits::STANDARD }
-        }
+        if self.has_large_views { Limits::LARGE } else { Limits::STANDARD }
     }
 
     /// Returns what all registered instances together may take, beside the advertised services.
@@ -85,18 +81,13 @@ impl Registry {
         Usage { count: limits.instances.saturating_sub(self.services.count()), bytes: limits.instance_bytes }
     }
 
-    /// Returns the name, the use and the limit of each resource. Below version 5, all tags count as the pool.
+    /// Returns the name, the use and the limit of each resource.
     pub(crate) fn resources(&self) -> [(&'static str, usize, usize); 5] {
         let (limits, registered) = (self.limits(), self.records.instances());
-        let pooled = if !self.version.supports(Feature::TagAllowances) {
-            self.tag_bytes
-        } else {
-            self.view_size.pooled
-        };
         [
             ("members", self.members.len(), MEMBERS_MAX),
             ("view_bytes", self.view_size.encoded, limits.view_bytes),
-            ("tag_pool_bytes", pooled, TAG_POOL_BYTES),
+            ("tag_pool_bytes", self.view_size.pooled, TAG_POOL_BYTES),
             ("instances", self.services.count() + registered.count(), limits.instances),
             ("instance_bytes", registered.bytes(), limits.instance_bytes),
         ]
@@ -117,10 +108,9 @@ impl Registry {
         Capacity { has_large_views: self.has_large_views, resources: resources.into(), ..Capacity::default() }
     }
 
-    /// Checks that additional bytes of tags fit within the limit of the versions below 5. Later versions always pass.
-    pub fn check_all_tags(&self, additional: usize) -> Result<(), Rejection> {
-        if !self.version.supports(Feature::TagAllowances) && self.tag_bytes + additional > ALL_TAGS_BYTES_MAX
-        {
+    /// Checks that additional bytes of tags fit within the one limit of a log without allowances. Other logs always pass.
+    pub(super) fn check_all_tags(&self, additional: usize) -> Result<(), Rejection> {
+        if !Rule::TagAllowances.applies_at(self.version) && self.tag_bytes + additional > ALL_TAGS_BYTES_MAX {
             Err(Rejection::new(
                 RejectReason::Limit,
                 format!("the tags of all members would exceed the limit of {ALL_TAGS_BYTES_MAX} bytes"),
@@ -130,15 +120,15 @@ impl Registry {
         }
     }
 
-    /// Checks that a member at `address` with `tags` fits, in place of any member there. Versions below 5 always pass.
+    /// Checks that a member at `address` with `tags` fits, in place of any member there. A log without allowances always passes.
     pub fn check_view_size(&self, address: Address, tags: &Tags) -> Result<(), Rejection> {
-        if !self.version.supports(Feature::TagAllowances) {
+        if !Rule::TagAllowances.applies_at(self.version) {
             return Ok(());
         }
         let old = ViewSize::total(self.at(address).into_iter());
         let new = ViewSize::of(address, tags);
         let limits = self.limits();
-        // Below version 5, concurrent joins can overfill the pool. A member that takes no more of it still fits.
+        // An old log can have overfilled the pool. A member that takes no more of it still fits.
         if new.pooled > old.pooled && self.view_size.pooled + new.pooled - old.pooled > TAG_POOL_BYTES {
             let detail = format!(
                 "the tags of all members would exceed the limit of {TAG_POOL_BYTES} bytes above their allowances; \
@@ -146,7 +136,7 @@ impl Registry {
             );
             Err(Rejection::new(RejectReason::Limit, detail))
         } else if self.view_size.encoded + new.encoded - old.encoded > limits.view_bytes {
-            Err(limits.exceeded(limits.view_bytes, "bytes for the members and their tags"))
+            Err(Limits::exceeded(limits.view_bytes, "bytes for the members and their tags"))
         } else {
             Ok(())
         }

@@ -35,10 +35,10 @@ fn tags(bytes: usize) -> Tags {
     (bytes > 0).then(|| ("t".to_owned(), "x".repeat(bytes - 3))).into_iter().collect()
 }
 
-/// Returns an empty cluster whose indexes have the longest encoding.
-fn cluster(version: Version) -> Registry {
+/// Returns an empty cluster without large views, whose indexes have the longest encoding.
+fn cluster() -> Registry {
     let mut registry = bootstrapped(1);
-    registry.apply(1 << 40, &Entry::new(Body::Upgrade(version)));
+    registry.apply(1 << 40, &Entry::new(Body::Upgrade(Version::LATEST)));
     registry
 }
 
@@ -122,7 +122,7 @@ fn counted_size_is_the_longest_encoding() {
 
 #[test]
 fn full_pool_admits_tags_within_the_allowance() {
-    let registry = &mut cluster(Version::FIFTH);
+    let registry = &mut cluster();
     fill_pool(registry, ipv4);
     assert_limit(join(registry, ipv4(50), TAG_ALLOWANCE_BYTES + 1), TAG_POOL_BYTES);
     join(registry, ipv4(50), TAG_ALLOWANCE_BYTES).unwrap();
@@ -138,22 +138,8 @@ fn full_pool_admits_tags_within_the_allowance() {
 }
 
 #[test]
-fn fourth_version_keeps_its_rules_until_the_upgrade() {
-    let registry = &mut cluster(Version::FOURTH);
-    // Only the voters check the tags of a joiner at this version.
-    (0..40).for_each(|n| join(registry, ipv4(n), TAG_BYTES_MAX).unwrap());
-    join(registry, ipv4(40), 0).unwrap();
-    assert_limit(set_tags(registry, ipv4(40), 10), ALL_TAGS_BYTES_MAX);
-    apply(registry, Body::Upgrade(Version::FIFTH)).unwrap();
-    set_tags(registry, ipv4(40), 10).unwrap();
-    set_tags(registry, ipv4(0), TAG_BYTES_MAX - 1).unwrap();
-    assert_limit(set_tags(registry, ipv4(0), TAG_BYTES_MAX), TAG_POOL_BYTES);
-    registry.verify();
-}
-
-#[test]
-fn largest_view_of_the_fourth_version_fits() {
-    let registry = &mut cluster(Version::FIFTH);
+fn full_pool_fits_beside_the_most_members() {
+    let registry = &mut cluster();
     fill_pool(registry, ipv6);
     fill(registry, ipv6, 0);
     assert!(registry.members.len() == MEMBERS_MAX && registry.tag_bytes >= ALL_TAGS_BYTES_MAX);
@@ -164,7 +150,7 @@ fn full_view_fits_a_released_message() {
     for (address, is_pool_full, expected) in
         [(ipv4 as fn(usize) -> Address, false, 11_342), (ipv6, false, 10_807), (ipv4, true, 9_135)]
     {
-        let registry = &mut cluster(Version::FIFTH);
+        let registry = &mut cluster();
         if is_pool_full {
             fill_pool(registry, address);
         }
@@ -174,7 +160,7 @@ fn full_view_fits_a_released_message() {
         assert_limit(set_tags(registry, address(100), TAG_ALLOWANCE_BYTES), VIEW_BYTES_MAX);
         join(registry, address(100), 200).expect("a restarted member keeps its share");
         assert!(wire_bytes(whole(registry)) <= MESSAGE_BYTES_MAX);
-        assert_limit(join(registry, address(MEMBERS_MAX), 200), "`coterie upgrade --large-views`");
+        assert_limit(join(registry, address(MEMBERS_MAX), 200), VIEW_BYTES_MAX);
         apply(registry, Body::LargeViews).unwrap();
         join(registry, address(MEMBERS_MAX), 200).unwrap();
     }
@@ -182,22 +168,19 @@ fn full_view_fits_a_released_message() {
 
 #[test]
 fn cost_of_a_view_counts_tags() {
-    let registry = &mut cluster(Version::FIFTH);
+    let registry = &mut cluster();
     join(registry, ipv4(0), 550).unwrap();
     assert_eq!(registry.whole_view_cost(), 11);
 }
 
 fn large_cluster() -> Registry {
-    let mut registry = cluster(Version::FIFTH);
+    let mut registry = cluster();
     apply(&mut registry, Body::LargeViews).unwrap();
     registry
 }
 
 #[test]
-fn large_views_need_the_fifth_version_and_survive_every_recovery() {
-    let mut older = cluster(Version::FOURTH);
-    assert!(apply(&mut older, Body::LargeViews).is_err() && !older.has_large_views());
-    assert!(!older.limits().too_many_instances().detail.contains("--large-views"));
+fn large_views_survive_every_recovery() {
     let registry: Registry = from_trusted_bytes(&to_bytes(&large_cluster())).unwrap();
     let seed = SeedRecord { address: "s9:1".to_owned(), directory_id: Some(9), key: None };
     assert!(successor_of(registry.clone(), seed.clone(), 1 << 41, Timestamp::default()).has_large_views());

@@ -8,7 +8,7 @@ use coterie_common::state::shard_group::Candidacy;
 use coterie_common::wire::message::{Cause, Note, OwnAction, OwnRequest, SeedId, Stages, Subject};
 use coterie_common::{
     Advertisement, CampaignUpdate, Certainty, Epoch, Finding, Health, MemberId, Service, ServiceInstance,
-    ServiceUpdate, Timestamp, Version,
+    ServiceUpdate, Timestamp,
 };
 
 use super::*;
@@ -19,7 +19,7 @@ use crate::core::registry::{restored_from, successor_of};
 const DIED: MemberEvent = MemberEvent::Died(Cause::ConnectionLost, Certainty::Refused);
 
 fn with_members<const N: usize>() -> (Cluster, [MemberId; N]) {
-    let mut cluster = Cluster::at(Version::SIXTH);
+    let mut cluster = Cluster::new();
     let token = cluster.token(1, 100);
     let members = std::array::from_fn(|position| cluster.join(position as u16 + 1, &token).unwrap());
     (cluster, members)
@@ -79,25 +79,6 @@ fn failing(instance: &ServiceInstance, reason: &str) -> ServiceInstance {
     let mut failing = instance.clone().with_health(Health::Unhealthy);
     failing.reason = Some(reason.to_owned());
     failing
-}
-
-#[test]
-fn history_starts_with_version_6() {
-    let mut cluster = Cluster::at(Version::FIFTH);
-    let member = cluster.join(1, &cluster.token(1, 1)).unwrap();
-    stand(&mut cluster, member, Vec::new());
-    campaign(&mut cluster, member, true, Claims::default());
-    assert_eq!(cluster.registry.history, History::default());
-    cluster.apply(Body::Upgrade(Version::SIXTH));
-    let part = query(&cluster, HistorySubject::All);
-    assert_eq!(part.starts.map(|it| it.epoch.0), Some(cluster.registry.applied()));
-    let upgraded = (EventKind::Cluster(ClusterEvent::Upgraded(Version::SIXTH)), EventCause::Operator);
-    assert_eq!(events(&cluster, HistorySubject::All), [upgraded]);
-    for subject in
-        [HistorySubject::Election("cron".to_owned()), HistorySubject::Shards("jobs".to_owned(), Some(1))]
-    {
-        assert_eq!(query(&cluster, subject).holder.map(|(holder, _)| holder), Some(member));
-    }
 }
 
 #[test]
@@ -284,7 +265,7 @@ fn recovery_and_restore_keep_the_history_and_appear_under_every_subject() {
 #[test]
 fn lost_lease_has_the_latest_outage_that_covers_it_as_its_cause() {
     let at = |seconds| Timestamp::default().after(Duration::from_secs(seconds));
-    let mut cluster = Cluster::at(Version::SEVENTH);
+    let mut cluster = Cluster::new();
     let member = cluster.join(1, &cluster.token(1, 1)).unwrap();
     cluster.apply(Body::Lease(Duration::from_secs(4)));
     let outage =

@@ -22,9 +22,9 @@ fn web(id: &str, port: u16) -> ServiceInstance {
     ServiceInstance::new("web", port).with_id(id)
 }
 
-fn with_member(version: Version) -> (Registry, MemberId) {
+fn with_member() -> (Registry, MemberId) {
     let mut registry = bootstrapped(1);
-    registry.apply(2, &Entry::new(Body::Upgrade(version)));
+    registry.apply(2, &Entry::new(Body::Upgrade(Version::LATEST)));
     registry.apply(3, &join(1, 10, 0, &[0]));
     (registry, id(1, 3))
 }
@@ -53,10 +53,8 @@ fn api() -> Advertisement {
 }
 
 #[test]
-fn instances_need_the_fifth_version_and_a_valid_newer_record() {
-    let (mut registry, member) = with_member(Version::FOURTH);
-    std::assert_matches!(register(&mut registry, member, &[web("a", 80)]), Applied::Rejected(_));
-    let (mut registry, member) = with_member(Version::FIFTH);
+fn instances_need_a_valid_newer_record() {
+    let (mut registry, member) = with_member();
     std::assert_matches!(
         register(&mut registry, member, &[web("b", 80), web("a", 81)]),
         Applied::Rejected(_)
@@ -87,14 +85,12 @@ fn change(
 }
 
 #[test]
-fn changes_need_the_sixth_version_and_the_last_record_as_their_base() {
-    let (mut registry, member) = with_member(Version::FIFTH);
+fn changes_need_the_last_record_as_their_base() {
+    let (mut registry, member) = with_member();
     let base = registry.applied();
     register(&mut registry, member, &[web("a", 80), web("b", 81), web("d", 82)]);
     let before = registry.registered_by(member).to_vec();
     let changed = [web("b", 81).with_health(Health::Unhealthy), web("c", 83)];
-    assert!(change(&mut registry, member, base, &changed, &["a"]).is_some());
-    registry.apply(registry.applied() + 1, &Entry::new(Body::Upgrade(Version::SIXTH)));
     for wrong in [0, base - 1, base + 1] {
         assert_eq!(change(&mut registry, member, wrong, &changed, &["a"]), Some(RejectReason::Superseded));
     }
@@ -109,7 +105,7 @@ fn changes_need_the_sixth_version_and_the_last_record_as_their_base() {
 #[test]
 fn changes_cannot_exceed_the_limits_of_a_member() {
     for (count, tag_bytes) in [(128, 1), (8, 8_000)] {
-        let (mut registry, member) = with_member(Version::SIXTH);
+        let (mut registry, member) = with_member();
         let instance = |n: usize| web(&format!("{n:03}"), 80).with_tag("x".repeat(tag_bytes));
         let base = registry.applied();
         register(&mut registry, member, &(0..count).map(instance).collect::<Vec<_>>());
@@ -123,7 +119,7 @@ fn changes_cannot_exceed_the_limits_of_a_member() {
 
 #[test]
 fn only_the_loss_of_an_available_target_is_urgent() {
-    let (mut registry, member) = with_member(Version::FIFTH);
+    let (mut registry, member) = with_member();
     let mut in_maintenance = web("a", 81);
     in_maintenance.is_draining = true;
     for (instances, is_urgent) in [
@@ -140,24 +136,6 @@ fn only_the_loss_of_an_available_target_is_urgent() {
     }
     advertise(&mut registry, member, Advertisement { is_draining: true, ..Advertisement::default() });
     assert_eq!(registry.last_withdrawal(), registry.epoch());
-}
-
-#[test]
-fn older_clients_get_the_first_available_instance_at_the_members_address() {
-    let (mut registry, member) = with_member(Version::FIFTH);
-    advertise(&mut registry, member, api());
-    let failed = |instance: ServiceInstance| instance.with_health(Health::Unhealthy);
-    for (instances, expected) in [
-        (vec![web("a", 80).with_address("10.9.9.9"), web("b", 0), web("c", 80).with_address("db")], "api:70"),
-        (vec![failed(web("a", 80)), web("b", 81).with_address("127.0.0.1"), web("c", 82)], "api:70,web:81"),
-        (vec![failed(web("a", 80)), failed(web("b", 81))], "api:70,web:80:unhealthy"),
-        (vec![web("api", 80)], "web:80"),
-        (vec![], "api:70"),
-    ] {
-        register(&mut registry, member, &instances);
-        let older = registry.catalog_for_older_clients(&registry.whole_catalog().unwrap());
-        assert_eq!(older.members[0].advertisement.to_string(), expected);
-    }
 }
 
 #[test]
@@ -191,7 +169,7 @@ fn full_cluster_refuses_growth_and_accepts_health() {
 
 #[test]
 fn advertised_and_registered_instances_share_one_limit() {
-    let (mut registry, member) = with_member(Version::FIFTH);
+    let (mut registry, member) = with_member();
     advertise(&mut registry, member, api());
     let many: Vec<_> = (0..INSTANCES_PER_MEMBER_MAX).map(|n| web(&format!("{n:03}"), 80)).collect();
     let mut last = member;
@@ -224,7 +202,7 @@ fn largest_list_of_instances_fits_one_message() {
 
 #[test]
 fn snapshot_and_successor_keep_instances_and_restore_drops_them() {
-    let (mut registry, member) = with_member(Version::FIFTH);
+    let (mut registry, member) = with_member();
     register(&mut registry, member, &[web("a", 80).with_metadata("k", "v")]);
     assert_eq!(from_bytes::<Registry>(&to_bytes(&registry)).unwrap(), registry);
     let seed = SeedRecord { address: "s9:1".to_owned(), directory_id: Some(9), key: None };

@@ -7,7 +7,7 @@ use coterie_common::state::shard_group::{Candidacy, FailingCandidacies};
 use coterie_common::wire::message::{Cause, Lapse, OwnAction, Reachability, Stages};
 use coterie_common::{
     Advertisement, CampaignUpdate, Catalog, Epoch, Finding, Health, InstanceChanges, MemberId, Service,
-    ServiceInstance, ServiceUpdate, Version,
+    ServiceInstance, ServiceUpdate,
 };
 
 use super::*;
@@ -63,19 +63,18 @@ fn campaign(cluster: &mut Cluster, member: MemberId, names: &[&str], failed: &[u
     assert_eq!(cluster.request(member, OwnAction::campaigns(update, failed.to_vec())), Applied::Updated);
 }
 
-/// Returns the health of each endpoint for a client of this version, and the available services for one of version 4.
+/// Returns the health of each endpoint, and the number of available services.
 fn published(cluster: &Cluster, member: MemberId) -> (Vec<Health>, usize) {
     let whole = cluster.registry.whole_catalog().unwrap();
     let mut catalog = Catalog::default();
     catalog.merge(&whole, |_| true);
-    let older = cluster.registry.catalog_for_older_clients(&whole);
     let health = catalog.endpoints_of(member).iter().map(|it| it.instance.health).collect();
-    (health, older.members[0].advertisement.available().count())
+    (health, catalog.endpoints_of(member).iter().filter(|it| it.is_available()).count())
 }
 
 #[test]
 fn mark_hides_the_health_of_instances_until_it_is_cleared() {
-    let mut cluster = Cluster::at(Version::SIXTH);
+    let mut cluster = Cluster::new();
     let member = add_member(&mut cluster, 1);
     let services = [("api".to_owned(), Service { port: 81, is_healthy: true })].into();
     let advertisement = Advertisement { services, is_draining: false };
@@ -89,23 +88,10 @@ fn mark_hides_the_health_of_instances_until_it_is_cleared() {
     assert_eq!(published(&cluster, member), (vec![Health::Healthy, Health::Degraded], 2));
 }
 
-#[test]
-fn older_client_gets_the_same_instance_of_a_marked_member() {
-    let mut cluster = Cluster::at(Version::SIXTH);
-    let member = add_member(&mut cluster, 1);
-    let failed = ServiceInstance::new("web", 80).with_id("a").with_health(Health::Unhealthy);
-    send(&mut cluster, member, 1, Record::Instances(vec![failed, ServiceInstance::new("web", 82)]));
-    toggle(&mut cluster, member);
-    let (whole, mut catalog) = (cluster.registry.whole_catalog().unwrap(), Catalog::default());
-    catalog.merge(&whole, |_| true);
-    let older = cluster.registry.catalog_for_older_clients(&whole);
-    assert_eq!(Some(&older.members[0].advertisement), catalog.advertisement_of(member));
-}
-
 /// The member sees its instances as unhealthy, so its changes omit one that has really become unhealthy.
 #[test]
 fn changes_of_instances_do_not_apply_across_a_mark() {
-    let mut cluster = Cluster::at(Version::SIXTH);
+    let mut cluster = Cluster::new();
     let member = add_member(&mut cluster, 1);
     let changes = |base| {
         let changed = vec![Arc::new(ServiceInstance::new("api", 81))];
@@ -123,7 +109,7 @@ fn changes_of_instances_do_not_apply_across_a_mark() {
 
 #[test]
 fn votes_for_a_mark_remove_nothing() {
-    let mut cluster = Cluster::at(Version::SIXTH);
+    let mut cluster = Cluster::new();
     let member = add_member(&mut cluster, 1);
     campaign(&mut cluster, member, &["a"], &[]);
     let leaders = cluster.registry.leaders();
@@ -143,7 +129,7 @@ fn votes_for_a_mark_remove_nothing() {
 
 #[test]
 fn change_needs_a_majority_of_new_signed_votes_with_matching_probes() {
-    let mut cluster = Cluster::at(Version::SIXTH);
+    let mut cluster = Cluster::new();
     let member = add_member(&mut cluster, 1);
     let used = next_entry(&cluster, member);
     (0..2).for_each(|_| toggle(&mut cluster, member));
@@ -164,15 +150,8 @@ fn change_needs_a_majority_of_new_signed_votes_with_matching_probes() {
 }
 
 #[test]
-fn mark_needs_version_6() {
-    let mut cluster = Cluster::at(Version::FIFTH);
-    let member = add_member(&mut cluster, 1);
-    std::assert_matches!(cluster.apply(next_entry(&cluster, member)), Applied::Rejected(_));
-}
-
-#[test]
 fn declined_shards_survive_a_snapshot() {
-    let mut cluster = Cluster::at(Version::SIXTH);
+    let mut cluster = Cluster::new();
     let member = add_member(&mut cluster, 1);
     let candidacy =
         Candidacy { number: 1, group: "jobs".to_owned(), shards: 2, is_withdrawing: false, released: vec![] };
@@ -190,7 +169,7 @@ fn stopped(cluster: &Cluster) -> Vec<&str> {
 
 #[test]
 fn election_is_stopped_only_after_its_last_candidate_has_failed() {
-    let mut cluster = Cluster::at(Version::SIXTH);
+    let mut cluster = Cluster::new();
     let [first, second, third] = [1, 2, 3].map(|port| add_member(&mut cluster, port));
     campaign(&mut cluster, first, &["failed", "resigned", "shared"], &[]);
     campaign(&mut cluster, second, &["shared", "left"], &[]);
@@ -209,15 +188,6 @@ fn election_is_stopped_only_after_its_last_candidate_has_failed() {
     assert_eq!(stopped(&cluster), [""; 0]);
     campaign(&mut cluster, first, &[], &[]);
     assert_eq!(cluster.registry.elections.stopped.names().count(), 0);
-}
-
-#[test]
-fn no_election_is_stopped_below_version_6() {
-    let mut cluster = Cluster::at(Version::FIFTH);
-    let member = add_member(&mut cluster, 1);
-    campaign(&mut cluster, member, &["a"], &[]);
-    kill(&mut cluster, member);
-    assert_eq!(stopped(&cluster), [""; 0]);
 }
 
 #[test]

@@ -307,33 +307,6 @@ impl Registry {
         record
     }
 
-    /// Returns `update` for a client below version 5. The advertisements then include the instances that they can express.
-    pub fn catalog_for_older_clients(&self, update: &CatalogUpdate) -> CatalogUpdate {
-        let members =
-            update.members.iter().map(|it| it.member).chain(update.instances.iter().map(|it| it.member));
-        // A mark counts before the choice of an instance, as it does for a client that combines the records itself.
-        let combine = |member: MemberId| {
-            let own = self.services_of(member).map(|(_, own)| self.published_services(own));
-            let registered = self.instances_of(member).map(|(_, it)| self.published_instances(it));
-            match (own, registered.as_ref().map_or(&[][..], |it| &it.instances)) {
-                (Some(own), []) => own,
-                (own, registered) => {
-                    let (sequence, advertised) =
-                        own.map_or_default(|own| (own.sequence, own.advertisement.clone()));
-                    Arc::new(ServiceUpdate::new(
-                        member,
-                        sequence,
-                        advertised.with_instances(member, registered),
-                    ))
-                }
-            }
-        };
-        let published = members.collect::<BTreeSet<_>>().into_iter().map(combine);
-        let mut older = CatalogUpdate::new(update.epoch, published.collect());
-        older.remove_reasons();
-        older
-    }
-
     /// Checks that the records are valid, belong to members, and are no newer than the view.
     pub(super) fn check_services(&self) -> Result<(), String> {
         let Services { epoch, withdrawn, instances, records } = &self.services;

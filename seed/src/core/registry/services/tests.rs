@@ -30,20 +30,18 @@ fn advertise(
     registry.apply(registry.applied() + 1, &entry).applied
 }
 
-/// Returns a registry at `version` whose one member has tried to advertise a service.
-fn with_service(version: Version) -> (Registry, MemberId, Applied) {
+/// Returns a registry whose one member advertises a service.
+fn with_service() -> (Registry, MemberId) {
     let mut registry = bootstrapped(1);
-    registry.apply(2, &Entry::new(Body::Upgrade(version)));
+    registry.apply(2, &Entry::new(Body::Upgrade(Version::LATEST)));
     registry.apply(3, &join(1, 10, 0, &[0]));
-    let applied = advertise(&mut registry, id(1, 3), 1, advertisement(1, true));
-    (registry, id(1, 3), applied)
+    assert_eq!(advertise(&mut registry, id(1, 3), 1, advertisement(1, true)), Applied::Updated);
+    (registry, id(1, 3))
 }
 
 #[test]
-fn services_need_the_fourth_version_and_a_valid_update() {
-    let (registry, _, applied) = with_service(Version::THIRD);
-    assert!(matches!(applied, Applied::Rejected(_)) && registry.whole_catalog().is_none());
-    let (mut registry, member, _) = with_service(Version::FOURTH);
+fn services_need_a_valid_update() {
+    let (mut registry, member) = with_service();
     let applied = advertise(&mut registry, member, 2, advertisement(SERVICES_PER_MEMBER_MAX + 1, true));
     std::assert_matches!(applied, Applied::Rejected(_));
     assert_eq!(registry.epoch(), Epoch(4));
@@ -51,7 +49,7 @@ fn services_need_the_fourth_version_and_a_valid_update() {
 
 #[test]
 fn full_cluster_rejects_new_instances_but_accepts_health_changes() {
-    let (mut registry, member, _) = with_service(Version::FOURTH);
+    let (mut registry, member) = with_service();
     let mut last = member;
     for (port, first) in (2..).zip((1..INSTANCES_MAX).step_by(SERVICES_PER_MEMBER_MAX)) {
         last = id(port, registry.applied() + 1);
@@ -93,7 +91,7 @@ fn largest_catalog_fits_one_message() {
 
 #[test]
 fn snapshot_and_successor_keep_services_and_restore_drops_them() {
-    let (registry, member, _) = with_service(Version::FOURTH);
+    let (registry, member) = with_service();
     let members = registry.whole_catalog().unwrap().members;
     assert_eq!(members[0].member, member);
     assert_eq!(from_bytes::<Registry>(&to_bytes(&registry)).unwrap(), registry);
@@ -112,7 +110,7 @@ fn inconsistent_services_fail_the_snapshot_check() {
         |registry| registry.services.epoch = Epoch(9),
     ];
     for damage in damages {
-        let (mut registry, ..) = with_service(Version::FOURTH);
+        let (mut registry, ..) = with_service();
         assert_eq!(registry.check(), Ok(()));
         damage(&mut registry);
         assert!(registry.check().is_err_and(|error| error.contains("service")));

@@ -8,10 +8,11 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use coterie_common::base::limits::{ADDRESS_BAR_TIME, ADMISSIONS_KEPT, BARS_KEPT};
-use coterie_common::{Address, Feature, Timestamp, TokenId, Version};
+use coterie_common::{Address, Timestamp, TokenId, Version};
 use serde::{Deserialize, Serialize};
 
 use super::admissions::Admissions;
+use crate::core::registry::replay::Rule;
 
 /// The barred addresses.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -41,7 +42,7 @@ impl Bars {
     /// Drops the withdrawals that have no recorded admission. From the seventh `version` on, it drops them only beyond
     /// the limit, in the order of expiry.
     pub(crate) fn prune(&mut self, admissions: &Admissions, version: Version) {
-        let kept = if version.supports(Feature::WithdrawnTokens) { ADMISSIONS_KEPT } else { 0 };
+        let kept = if Rule::WithdrawnTokens.applies_at(version) { ADMISSIONS_KEPT } else { 0 };
         let excess = self.withdrawn.len().saturating_sub(kept);
         let unrecorded =
             self.withdrawn.extract_if(.., |(token, address)| !admissions.has_admitted(*token, *address));
@@ -84,7 +85,7 @@ mod tests {
         let ids = [admitting.id(), early.id(), late.id()];
         ids.iter().for_each(|id| bars.withdraw(*id, address(1)));
         (2..ADMISSIONS_KEPT).for_each(|number| bars.withdraw(ids[2], address(number)));
-        bars.prune(&admissions, Version::SEVENTH);
+        bars.prune(&admissions, Version::LATEST);
         assert_eq!(ids.map(|id| bars.is_withdrawn(id, address(1))), [true, false, true]);
         assert_eq!(bars.check(), Ok(()));
     }

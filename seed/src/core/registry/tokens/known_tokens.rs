@@ -191,14 +191,14 @@ impl KnownTokens {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Rights, Version};
+    use coterie_common::Rights;
 
     use super::*;
     use crate::core::registry::test_cluster::Cluster;
 
     #[test]
     fn token_with_a_known_id_cannot_drop_the_scope() {
-        let mut cluster = Cluster::at(Version::FIFTH);
+        let mut cluster = Cluster::new();
         let restriction = Restriction { name: None, rights: Rights::Scoped(Arc::default()) };
         let scoped = cluster.token(1, 1).restricted(&cluster.keys[0], restriction);
         cluster.join(1, &scoped).unwrap();

@@ -18,11 +18,11 @@ use std::collections::BTreeMap;
 
 use coterie_common::wire::message::{Credentials, Joiner};
 use coterie_common::{
-    Address, Feature, PublicKey, RejectReason, Rejection, Timestamp, Token, TokenId, TokenRenewals,
-    TokenSummary,
+    Address, PublicKey, RejectReason, Rejection, Timestamp, Token, TokenId, TokenRenewals, TokenSummary,
 };
 
 use super::Registry;
+use super::replay::Rule;
 
 const WITHDRAWN: &str = "the token was revoked for this address; create a new one with `coterie token`";
 
@@ -63,14 +63,6 @@ impl Registry {
             return reject(WITHDRAWN);
         }
         self.check_valid(token, now)?;
-        // An earlier version records every address, so churn would evict the records of revoked tokens.
-        if token.is_reusable() && !self.version().supports(Feature::ReusableTokens) {
-            return reject(format!(
-                "a reusable token needs cluster version {}, but the cluster is at version {}; run `coterie upgrade`",
-                Feature::ReusableTokens.version(),
-                self.version()
-            ));
-        }
         self.check_uses(token, joiner.address)
     }
 
@@ -188,7 +180,7 @@ impl Registry {
             return self.renewed_tokens.check_unchanged(token);
         }
         // The seeds may have voted before the revocation.
-        if self.version().supports(Feature::WithdrawnTokens)
+        if Rule::WithdrawnTokens.applies_at(self.version)
             && self.bars.is_withdrawn(id, address)
             && !self.admissions.has_admitted(id, address)
         {
@@ -200,13 +192,13 @@ impl Registry {
     /// Records that `token` has admitted the member at `address`.
     pub(super) fn record_admission(&mut self, token: &Token, address: Address) {
         let was_admitted = self.readmits(token.id(), address);
-        if token.is_reusable() && self.version().supports(Feature::ReusableTokens) {
+        if token.is_reusable() && Rule::ReusableTokens.applies_at(self.version) {
             self.reusable_tokens.add(token.id(), address);
         } else {
             self.admissions.add(token, address);
         }
         // Under `--admit open`, no seed has verified an unrestricted token, and it may name any key.
-        if self.version().supports(Feature::RestrictedTokens)
+        if Rule::KnownTokens.applies_at(self.version)
             && (self.accepts_signer_of(token) || was_admitted || token.scope().is_some())
         {
             let holdings = self.holdings_at(address).unwrap_or_default();
@@ -224,7 +216,7 @@ impl Registry {
 
     /// Drops the renewals to a revoked token. The current members among them stay listed, because they still hold it.
     fn drop_renewals(&mut self, token: TokenId) {
-        if self.version().supports(Feature::RecordedTokens) {
+        if Rule::RevokedRenewals.applies_at(self.version) {
             let holders = self.renewed_tokens.members().filter(|(_, held)| *held == token);
             self.recorded_tokens.revoked_renewals.extend(holders);
         }
@@ -237,10 +229,8 @@ impl Registry {
     pub(super) fn revoke_tokens_of(&mut self, address: Address) {
         let host_range = Address::new(address.ip(), 0)..=Address::new(address.ip(), u16::MAX);
         let members = self.members.range(host_range).map(|(address, _)| *address).collect();
-        if let Some(token) = self
-            .renewed_tokens
-            .token_at(address)
-            .filter(|_| self.version().supports(Feature::WithdrawnTokens))
+        if let Some(token) =
+            self.renewed_tokens.token_at(address).filter(|_| Rule::WithdrawnTokens.applies_at(self.version))
         {
             self.bars.withdraw(token, address);
             self.bars.prune(&self.admissions, self.version());

@@ -6,29 +6,13 @@ use coterie_common::state::shard_group::Candidacy;
 use coterie_common::wire::codec::to_bytes;
 use coterie_common::wire::message::{OwnAction, Revoked, SeedId};
 
-use coterie_common::Version;
-
 use super::*;
-use crate::core::entry::{Applied, Body};
+use crate::core::entry::Applied;
 use crate::core::registry::test_cluster::{Cluster, address};
 
 #[test]
-fn reusable_token_needs_fourth_version() {
-    let mut cluster = Cluster::at(Version::THIRD);
-    let token = cluster.token(1, Token::REUSABLE);
-    assert!(cluster.join(1, &token).unwrap_err().ends_with("run `coterie upgrade`"));
-    // Seeds of an older release vote for it, and every seed must then apply the rules of that release.
-    std::assert_matches!(cluster.commit_join(1, &token), Applied::Joined(_));
-    assert!(cluster.registry.admissions.has_admitted(token.id(), address(1)));
-    cluster.apply(Body::Upgrade(Version::FOURTH));
-    cluster.join(2, &token).unwrap();
-    assert!(!cluster.registry.admissions.has_admitted(token.id(), address(2)));
-    assert_eq!(cluster.registry.token_counts(), (1, 0));
-}
-
-#[test]
 fn expired_reusable_token_readmits_only_its_addresses() {
-    let mut cluster = Cluster::at(Version::FOURTH);
+    let mut cluster = Cluster::new();
     let token = cluster.token(1, Token::REUSABLE);
     let removed = cluster.join(1, &token).unwrap();
     cluster.join(2, &token).unwrap();
@@ -45,7 +29,7 @@ fn expired_reusable_token_readmits_only_its_addresses() {
 
 #[test]
 fn churn_leaves_the_records_of_other_tokens() {
-    let mut cluster = Cluster::at(Version::FOURTH);
+    let mut cluster = Cluster::new();
     let (counted, revoked, busy) =
         (cluster.token(1, 1), cluster.token(2, 1), cluster.token(3, Token::REUSABLE));
     cluster.join(1, &counted).unwrap();
@@ -66,7 +50,7 @@ fn churn_leaves_the_records_of_other_tokens() {
 
 #[test]
 fn revoked_reusable_token_readmits_only_its_members() {
-    let mut cluster = Cluster::at(Version::FOURTH);
+    let mut cluster = Cluster::new();
     let token = cluster.token(1, Token::REUSABLE);
     let [before, after] = [1, 2].map(|port| cluster.join(port, &token).unwrap());
     cluster.leave(before);
@@ -81,7 +65,7 @@ fn revoked_reusable_token_readmits_only_its_members() {
 
 #[test]
 fn revoking_a_member_spares_the_reusable_token_of_an_earlier_one() {
-    let mut cluster = Cluster::at(Version::FOURTH);
+    let mut cluster = Cluster::new();
     let [earlier, own] = [1, 2].map(|number| cluster.token(number, Token::REUSABLE));
     cluster.join(1, &earlier).unwrap();
     let member = cluster.join(1, &own).unwrap();
@@ -92,11 +76,9 @@ fn revoking_a_member_spares_the_reusable_token_of_an_earlier_one() {
 }
 
 #[test]
-fn keeping_the_token_needs_fourth_version_and_its_own_majority() {
-    let mut cluster = Cluster::at(Version::THIRD);
+fn keeping_the_token_needs_its_own_majority() {
+    let mut cluster = Cluster::new();
     let member = cluster.join(1, &cluster.token(1, 1)).unwrap();
-    std::assert_matches!(cluster.support(0, Revoked::MemberOnly(member)), Applied::Rejected(_));
-    cluster.apply(Body::Upgrade(Version::FOURTH));
     cluster.support(0, Revoked::MemberOnly(member));
     cluster.support(1, Revoked::Member(member));
     assert!(cluster.registry.member(member).is_some());
@@ -108,7 +90,7 @@ fn keeping_the_token_needs_fourth_version_and_its_own_majority() {
 
 #[test]
 fn address_is_barred_for_a_time_while_its_reusable_token_admits_others() {
-    let mut cluster = Cluster::at(Version::FOURTH);
+    let mut cluster = Cluster::new();
     let [token, renewed] = [1, 2].map(|number| cluster.token(number, Token::REUSABLE));
     let [first, second] = [1, 2].map(|port| cluster.join(port, &token).unwrap());
     cluster.revoke(Revoked::MemberOnly(first));
@@ -124,7 +106,7 @@ fn address_is_barred_for_a_time_while_its_reusable_token_admits_others() {
 
 #[test]
 fn counted_token_never_readmits_the_address_and_keeps_its_use() {
-    let mut cluster = Cluster::at(Version::FOURTH);
+    let mut cluster = Cluster::new();
     let token = cluster.token(1, 2);
     let member = cluster.join(1, &token).unwrap();
     cluster.revoke(Revoked::MemberOnly(member));
@@ -137,7 +119,7 @@ fn counted_token_never_readmits_the_address_and_keeps_its_use() {
 
 #[test]
 fn group_of_a_revoked_candidate_stays_and_that_of_a_leaver_ends() {
-    let mut cluster = Cluster::at(Version::FIFTH);
+    let mut cluster = Cluster::new();
     let [revoked, leaver] = [1, 2].map(|port| {
         let member = cluster.join(port, &cluster.token(port.into(), 1)).unwrap();
         let candidacy = Candidacy {

@@ -10,11 +10,12 @@ use coterie_common::wire::message::{
     Subject, Vote,
 };
 use coterie_common::{
-    Address, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, Timestamp, Version, Wire,
+    Address, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, Timestamp, Wire,
 };
 
 use super::old;
 use crate::core::entry::{Body, DeathRecord, Entry};
+use crate::raft::store::format::FIRST_VERSION;
 
 /// Translates an entry. Its timestamp is zero, because b7a2f8a stored none.
 pub(super) fn entry(entry: old::Entry) -> Result<Entry, String> {
@@ -53,7 +54,7 @@ pub(super) fn entry(entry: old::Entry) -> Result<Entry, String> {
         }
         old::Body::Deaths(records) => Body::Deaths(records.iter().map(death_record).collect()),
     };
-    Ok(Entry { version: Version::FIRST, ..Entry::new(body) })
+    Ok(Entry { version: FIRST_VERSION, ..Entry::new(body) })
 }
 
 pub(super) fn seed_records(seeds: BTreeMap<u64, old::SeedRecord>) -> BTreeMap<SeedId, SeedRecord> {

@@ -95,7 +95,7 @@ fn recorded_view(archive: &Archive) -> Vec<String> {
 /// Asserts that two registries are equal, except for the tags of removed members, which old snapshots lack.
 fn assert_same_state(one: &Registry, other: &Registry) {
     assert_eq!(one.view(), other.view());
-    assert_eq!((one.cluster(), one.version()), (other.cluster(), Version::FIRST));
+    assert_eq!((one.cluster(), one.version()), (other.cluster(), Version(1)));
     assert_eq!((one.seeds(), one.removed_seeds()), (other.seeds(), other.removed_seeds()));
     assert_eq!((one.voter_sets(), one.voters_changed_at()), (other.voter_sets(), other.voters_changed_at()));
     assert!(one.ended().eq(other.ended()) && one.deaths().eq(other.deaths()));
@@ -110,7 +110,7 @@ fn every_seed_keeps_the_recorded_view_and_its_raft_state() {
         let new = migrated(seed);
         let registry = replay(&new).pop_last().unwrap().1;
         assert_eq!(lines(&registry.view()), recorded_view(&archive));
-        assert_eq!(registry.version(), Version::FIRST);
+        assert_eq!(registry.version(), Version(1));
         assert_eq!(registry.deaths().map(|it| it.record.dead.address.port()).collect::<Vec<_>>(), [6003]);
         assert!(old.log.keys().eq(new.log.keys()));
         let mut meta = old.meta;

@@ -8,11 +8,12 @@ use coterie_common::history::{
     Actor, Claims, ClusterEvent, EventCause, EventKind, HistoryEvent, MemberEvent, Moment, UpdateKind,
 };
 use coterie_common::wire::message::{Note, OwnAction, OwnRequest, SeedId};
-use coterie_common::{Epoch, Event, Feature, Incarnation, MemberId, Restriction, Timestamp, Version};
+use coterie_common::{Epoch, Event, Incarnation, MemberId, Restriction, Timestamp, Version};
 
 use super::History;
 use crate::core::entry::{Applied, Body, Entry, Outcome};
 use crate::core::registry::Registry;
+use crate::core::registry::replay::Rule;
 use instances::MemberServices;
 
 /// The maximum size of an operator's address and of a seed's name in an actor, in bytes.
@@ -80,7 +81,7 @@ impl Registry {
     pub(in crate::core::registry) fn before_entry(&self, body: &Body) -> Before {
         let mut before =
             Before { version: self.version, had_large_views: self.has_large_views, ..Before::default() };
-        if !self.version.supports(Feature::History) {
+        if !Rule::History.applies_at(self.version) {
             return before;
         }
         let services = |member| MemberServices::of(self, member);
@@ -121,7 +122,7 @@ impl Registry {
         outcome: &Outcome,
     ) {
         let (leaders, shards) = (self.elections.take_changes(), self.records.take_shard_changes(index));
-        if !self.version.supports(Feature::History) {
+        if !Rule::History.applies_at(self.version) {
             return;
         }
         let (moment, body) = (Moment { epoch: Epoch(index), at: entry.at }, &entry.body);
@@ -152,8 +153,7 @@ impl Registry {
         if let Some((event, cause)) = of_cluster {
             recorder.push(EventKind::Cluster(event), cause, &[]);
         }
-        let has_exits = !entry.extensions.is_empty() && self.version.supports(Feature::ProvedExits);
-        let exits = has_exits.then(|| entry.exits());
+        let exits = (!entry.extensions.is_empty()).then(|| entry.exits());
         for_each_member_event(body, outcome, |member, event| {
             if let Some(exits) = &exits
                 && matches!(event, MemberEvent::Died(..) | MemberEvent::Replaced)
@@ -165,7 +165,7 @@ impl Registry {
         });
         // A program's own changes of its tags have no claim.
         if let Some(OwnRequest { action: OwnAction::Update(update), claims, .. }) = request
-            && self.version.supports(Feature::Operators)
+            && Rule::StatedCauses.applies_at(self.version)
             && !claims.is_empty()
             && !outcome.changes.is_empty()
         {
@@ -217,15 +217,13 @@ impl Registry {
         event: ClusterEvent,
     ) {
         drop((self.elections.take_changes(), self.records.take_shard_changes(index)));
-        if self.version.supports(Feature::History) {
-            let moment = Moment { epoch: Epoch(index), at: now };
-            self.history.starts.get_or_insert(moment);
-            self.history.next_actor = None;
-            let seed = self.seeds.values().next().map(|it| it.address.clone());
-            let actor = Some(Box::new(Actor { seed, ..Actor::default() }));
-            let mut recorder = Recorder { history: &mut self.history, moment, request: None, actor };
-            recorder.push(EventKind::Cluster(event), EventCause::Operator, &[]);
-        }
+        let moment = Moment { epoch: Epoch(index), at: now };
+        self.history.starts.get_or_insert(moment);
+        self.history.next_actor = None;
+        let seed = self.seeds.values().next().map(|it| it.address.clone());
+        let actor = Some(Box::new(Actor { seed, ..Actor::default() }));
+        let mut recorder = Recorder { history: &mut self.history, moment, request: None, actor };
+        recorder.push(EventKind::Cluster(event), EventCause::Operator, &[]);
     }
 
     fn cluster_event(

@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
-use coterie_common::{Feature, Timestamp};
+use coterie_common::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::core::registry::record_store::EntryContext;
+use crate::core::registry::replay::Rule;
 
 /// How long a count outlasts its last failure. Kubernetes waits up to half of this between restarts.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
@@ -42,7 +43,7 @@ impl FailedNames {
         self.names.retain(|it| entry.at.since(it.at) < REMEMBERED_FOR);
         for hash in std::mem::take(&mut self.new)
             .into_iter()
-            .filter(|_| entry.version.supports(Feature::StablePlacement))
+            .filter(|_| Rule::StablePlacement.applies_at(entry.version))
         {
             let count = self.count(hash).saturating_add(1);
             self.names.retain(|it| it.hash != hash);

@@ -21,7 +21,7 @@ use coterie_common::state::shard_group::{
     Candidacy, CandidateId, CandidateSummary, Grant, GroupSummary, ShardChanges,
 };
 use coterie_common::wire::message::GroupFailures;
-use coterie_common::{Epoch, EventLine, Feature, MemberId, Timestamp};
+use coterie_common::{Epoch, EventLine, MemberId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 pub(in crate::core::registry) use declines::Declines;
@@ -29,6 +29,7 @@ pub(in crate::core::registry) use failed_names::FailedNames;
 pub(in crate::core::registry) use moves::ShardMove;
 
 use crate::core::registry::record_store::EntryContext;
+use crate::core::registry::replay::Rule;
 
 /// One shard group. Each shard is in exactly one of `unowned` and the maps of the candidates.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -209,7 +210,7 @@ impl Group {
             candidate.shed(0, |_| (), index, at);
             is_changed = true;
         }
-        is_changed |= if entry.version.supports(Feature::FailedWork) {
+        is_changed |= if Rule::SecondPlanner.applies_at(entry.version) {
             planner::plan(self, name, entry)
         } else {
             planner_v5::plan(self, index, at)

@@ -14,13 +14,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use coterie_common::Feature;
 use coterie_common::state::rendezvous::ShardHash;
 use coterie_common::state::shard_group::CandidateId;
 
 use super::declines::Declines;
 use super::{Candidate, Group};
 use crate::core::registry::record_store::EntryContext;
+use crate::core::registry::replay::Rule;
 
 /// A candidate that may get shards.
 struct Participant<'a> {
@@ -61,7 +61,7 @@ pub(super) fn plan(group: &mut Group, name: &str, entry: EntryContext<'_>) -> bo
     let (excluded, included): (Vec<_>, Vec<_>) = active.partition(|(id, _)| has_reachable && is_marked(id));
     let salt = ShardHash::of_group(name);
     let mut marked = BTreeMap::<u64, u32>::new();
-    for (_, candidate) in excluded.iter().filter(|_| entry.version.supports(Feature::StablePlacement)) {
+    for (_, candidate) in excluded.iter().filter(|_| Rule::StablePlacement.applies_at(entry.version)) {
         *marked.entry(candidate.hash).or_default() += 1;
     }
     let participants = included.into_iter().map(|(id, candidate)| {

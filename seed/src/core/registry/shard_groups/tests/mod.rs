@@ -145,10 +145,10 @@ fn one_join_or_departure_moves_only_the_shards_of_that_member() {
 }
 
 /// Returns how many shards each of six members owns in 60 groups of `shards`, which the members have joined one by one.
-fn totals_of_many_groups(version: Version, shards: u32) -> [u32; 6] {
+fn totals_of_many_groups(shards: u32) -> [u32; 6] {
     let mut totals = [0; 6];
     for name in (0..60).map(|number| format!("group{number}")) {
-        let mut log = Log { version: Some(version), ..Log::default() };
+        let mut log = Log::default();
         for port in 1..=6 {
             log.update(port, [candidacy(1, &name, shards), candidacy(2, "other", 1)]);
             for (shard, owner) in log.store.table(&name).owners().filter(|(_, it)| it.is_release_requested) {
@@ -164,13 +164,11 @@ fn totals_of_many_groups(version: Version, shards: u32) -> [u32; 6] {
 }
 
 #[test]
-fn remainders_of_small_groups_spread_from_version_6() {
+fn remainders_of_small_groups_spread() {
     for shards in [1, 4, 7] {
-        let totals = totals_of_many_groups(Version::SIXTH, shards);
+        let totals = totals_of_many_groups(shards);
         assert!(totals.iter().all(|total| total.abs_diff(10 * shards) <= 9), "{shards} shards: {totals:?}");
     }
-    // Released seeds apply the same log, so the rule of version 5 must stay.
-    assert_eq!(totals_of_many_groups(Version::FIFTH, 1), [60, 0, 0, 0, 0, 0]);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use coterie_common::base::limits::TOKEN_RECORDS_KEPT;
 use coterie_common::wire::message::Note;
-use coterie_common::{Address, Feature, PublicKey, Restriction, Token, TokenId, TokenRecord, Version};
+use coterie_common::{Address, PublicKey, Restriction, Token, TokenId, TokenRecord};
 
 use crate::core::entry::Body;
 use crate::core::registry::Registry;
@@ -19,10 +19,10 @@ use crate::core::registry::sections::{section, take_section};
 
 type Records = BTreeMap<TokenId, TokenRecord>;
 
-/// The records that cluster version 7 can store.
+/// The records of the first section, whose encoding is released.
 type NamedTokens = BTreeMap<TokenId, (PublicKey, Arc<Restriction>)>;
 
-/// The names of the snapshot's sections. The second needs cluster version 8.
+/// The names of the snapshot's sections.
 const NAMED_SECTION: &str = "named tokens";
 const OTHER_SECTION: &str = "recorded tokens";
 
@@ -73,7 +73,7 @@ impl RecordedTokens {
         self.noted.keys().chain(self.kept.keys()).copied()
     }
 
-    /// Splits the noted tokens into those that version 7 can store, and the others.
+    /// Splits the noted tokens into those of the first section and the others.
     fn split(&self) -> (NamedTokens, Records) {
         let (mut named, mut others) = (NamedTokens::new(), Records::new());
         for (id, record) in &self.noted {
@@ -103,18 +103,11 @@ impl RecordedTokens {
         Ok(RecordedTokens { noted, kept, revoked_renewals })
     }
 
-    pub(in crate::core::registry) fn check(
-        &self,
-        version: Version,
-        is_member: impl Fn(Address) -> bool,
-    ) -> Result<(), String> {
-        let needs_eighth = || self.sections().any(|(name, _)| name == OTHER_SECTION);
+    pub(in crate::core::registry) fn check(&self, is_member: impl Fn(Address) -> bool) -> Result<(), String> {
         if self.noted.len().max(self.kept.len()) > TOKEN_RECORDS_KEPT {
             Err("too many recorded tokens".to_owned())
         } else if let Some(address) = self.revoked_renewals.keys().find(|address| !is_member(**address)) {
             Err(format!("{address} is recorded as a member with a revoked token, but is not a member"))
-        } else if !version.supports(Feature::RecordedTokens) && needs_eighth() {
-            Err(format!("cluster version {version} cannot have the section {OTHER_SECTION:?}"))
         } else {
             Ok(())
         }

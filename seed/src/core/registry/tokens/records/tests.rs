@@ -24,7 +24,7 @@ impl Cluster {
 
 #[test]
 fn only_tokens_listed_before_the_removal_are_kept() {
-    let mut cluster = Cluster::at(Version::EIGHTH);
+    let mut cluster = Cluster::new();
     let [used, recorded, unknown, late] = [1, 2, 3, 4].map(|number| cluster.token(number, 2));
     let reader = cluster.reader(5);
     cluster.join(1, &used).unwrap();
@@ -47,7 +47,7 @@ fn only_tokens_listed_before_the_removal_are_kept() {
 
 #[test]
 fn kept_record_allows_no_other_rights() {
-    let mut cluster = Cluster::at(Version::EIGHTH);
+    let mut cluster = Cluster::new();
     let (reader, unrestricted) = (cluster.reader(1), cluster.token(2, 1));
     // The note stands for a collision of the two IDs.
     cluster.apply(Body::Note(Box::new(Note::of_token(unrestricted.id(), reader.record()))));
@@ -57,7 +57,7 @@ fn kept_record_allows_no_other_rights() {
 
 #[test]
 fn revoked_token_stays_revoked() {
-    let mut cluster = Cluster::at(Version::EIGHTH);
+    let mut cluster = Cluster::new();
     let token = cluster.reader(1);
     cluster.note_token(&token);
     cluster.revoke(Revoked::Token(token.id()));
@@ -67,7 +67,7 @@ fn revoked_token_stays_revoked() {
 
 #[test]
 fn plain_removal_of_a_returned_key_ends_its_kept_tokens() {
-    let mut cluster = Cluster::at(Version::EIGHTH);
+    let mut cluster = Cluster::new();
     let token = cluster.token(1, 1);
     cluster.note_token(&token);
     cluster.apply(Body::SeedRemoveKeepingTokens(SeedId(0)));
@@ -77,15 +77,6 @@ fn plain_removal_of_a_returned_key_ends_its_kept_tokens() {
     assert_eq!(cluster.validity(&token), Ok(()));
     cluster.apply(Body::SeedRemove(seed));
     assert_eq!(cluster.validity(&token), Err(NO_SIGNER.to_owned()));
-}
-
-#[test]
-fn seventh_version_records_only_named_tokens() {
-    let mut cluster = Cluster::at(Version::SEVENTH);
-    assert_eq!(cluster.note_token(&cluster.reader(1)), Applied::Updated);
-    std::assert_matches!(cluster.note_token(&cluster.token(2, 1)), Applied::Rejected(_));
-    std::assert_matches!(cluster.apply(Body::SeedRemoveKeepingTokens(SeedId(0))), Applied::Rejected(_));
-    assert_eq!((cluster.registry.tokens().len(), cluster.registry.seeds().len()), (1, 3));
 }
 
 #[test]
@@ -106,7 +97,7 @@ fn full_table_drops_the_first_expiry_but_no_kept_token() {
 
 #[test]
 fn seed_without_a_cluster_does_not_blame_the_signer() {
-    let cluster = Cluster::at(Version::EIGHTH);
+    let cluster = Cluster::new();
     let rejection = Registry::default().check_valid(&cluster.reader(1), cluster.now).unwrap_err();
     assert!(rejection.detail.contains("in no running cluster yet"), "{rejection:?}");
 }

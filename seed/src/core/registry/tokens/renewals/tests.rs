@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coterie_common::wire::message::{Revoked, SeedRecord};
-use coterie_common::{MemberId, Quota, Restriction, Rights, Scope, SecretKey, Token, TokenSummary, Version};
+use coterie_common::{MemberId, Quota, Restriction, Rights, Scope, SecretKey, Token, TokenSummary};
 
 use super::*;
 use crate::core::entry::Body;
@@ -11,8 +11,8 @@ use crate::core::registry::test_cluster::Cluster;
 use crate::core::registry::{restored_from, successor_of};
 
 /// Returns a cluster with a member at each of the ports 1 and 2, and the token that admitted them.
-fn two_members(version: Version) -> (Cluster, [MemberId; 2], Token) {
-    let mut cluster = Cluster::at(version);
+fn two_members() -> (Cluster, [MemberId; 2], Token) {
+    let mut cluster = Cluster::new();
     let old = cluster.token(1, Token::REUSABLE);
     let members = [1, 2].map(|port| cluster.join(port, &old).unwrap());
     (cluster, members, old)
@@ -51,7 +51,7 @@ impl Cluster {
 
 #[test]
 fn expired_token_readmits_only_the_address_that_presented_it() {
-    let (mut cluster, [member, other], old) = two_members(Version::SIXTH);
+    let (mut cluster, [member, other], old) = two_members();
     let new = cluster.token(2, Token::REUSABLE);
     cluster.renew(member, &new).unwrap();
     let [of_old, of_new] = [&old, &new].map(|token| cluster.listed(token).unwrap());
@@ -68,17 +68,8 @@ fn expired_token_readmits_only_the_address_that_presented_it() {
 }
 
 #[test]
-fn renewal_needs_sixth_version() {
-    let (mut cluster, [member, _], _) = two_members(Version::FIFTH);
-    let new = cluster.token(2, 1);
-    assert!(cluster.renew(member, &new).unwrap_err().contains("higher cluster version"));
-    cluster.apply(Body::Upgrade(Version::SIXTH));
-    cluster.renew(member, &new).unwrap();
-}
-
-#[test]
 fn one_seed_cannot_record_a_token() {
-    let (mut cluster, [member, other], _) = two_members(Version::SIXTH);
+    let (mut cluster, [member, other], _) = two_members();
     let new = cluster.token(2, Token::REUSABLE);
     for votes in [&[][..], &[(0, 0)], &[(0, 0), (1, 0)], &[(0, 0), (9, 1)]] {
         let rejection = cluster.commit_renewal(request(member, 1, &new), votes).unwrap_err();
@@ -97,7 +88,7 @@ fn one_seed_cannot_record_a_token() {
 
 #[test]
 fn majority_cannot_record_a_token_that_admits_no_joiner() {
-    let (mut cluster, [member, other], _) = two_members(Version::SIXTH);
+    let (mut cluster, [member, other], _) = two_members();
     let [revoked, used_up, withdrawn] = [2, 3, 4].map(|number| cluster.token(number, 1));
     cluster.revoke(Revoked::Token(revoked.id()));
     cluster.join(3, &used_up).unwrap();
@@ -122,7 +113,7 @@ fn majority_cannot_record_a_token_that_admits_no_joiner() {
 
 #[test]
 fn renewal_takes_one_use_until_the_next_renewal() {
-    let (mut cluster, [member, other], old) = two_members(Version::SIXTH);
+    let (mut cluster, [member, other], old) = two_members();
     let new = cluster.token(2, 1);
     cluster.renew(member, &new).unwrap();
     cluster.renew(member, &new).unwrap();
@@ -138,7 +129,7 @@ fn renewal_takes_one_use_until_the_next_renewal() {
 
 #[test]
 fn renewal_is_listed_as_a_use_unless_the_token_is_reusable() {
-    let (mut cluster, [member, _], _) = two_members(Version::SIXTH);
+    let (mut cluster, [member, _], _) = two_members();
     for (token, used) in [(cluster.token(2, 5), 1), (cluster.token(3, Token::REUSABLE), 0)] {
         cluster.renew(member, &token).unwrap();
         assert_eq!(cluster.listed(&token).unwrap().used, used);
@@ -147,7 +138,7 @@ fn renewal_is_listed_as_a_use_unless_the_token_is_reusable() {
 
 #[test]
 fn late_renewal_does_not_replace_a_newer_one() {
-    let (mut cluster, [member, _], _) = two_members(Version::SIXTH);
+    let (mut cluster, [member, _], _) = two_members();
     let [late, new] = [2, 3].map(|number| request(member, number, &cluster.token(number, 1)));
     cluster.commit_renewal(new.clone(), &[(0, 0), (1, 1)]).unwrap();
     assert_eq!(cluster.commit_renewal(late, &[(0, 0), (1, 1)]), Err(RejectReason::Superseded.into()));
@@ -156,7 +147,7 @@ fn late_renewal_does_not_replace_a_newer_one() {
 
 #[test]
 fn scope_and_quotas_change_only_at_the_next_join() {
-    let (mut cluster, [member, _], _) = two_members(Version::SIXTH);
+    let (mut cluster, [member, _], _) = two_members();
     let new = scoped(&cluster, Rights::Scoped(Arc::new(Scope::default())));
     cluster.renew(member, &new).unwrap();
     assert_eq!(cluster.registry.scope_of(member), None);
@@ -169,7 +160,7 @@ fn scope_and_quotas_change_only_at_the_next_join() {
 #[test]
 fn revocation_of_a_member_ends_its_renewal_but_spares_that_token() {
     for kind in [Revoked::Member, Revoked::MemberOnly] {
-        let (mut cluster, [member, other], old) = two_members(Version::SIXTH);
+        let (mut cluster, [member, other], old) = two_members();
         let new = cluster.token(2, Token::REUSABLE);
         [member, other].into_iter().for_each(|it| cluster.renew(it, &new).unwrap());
         cluster.revoke(kind(member));
@@ -182,15 +173,14 @@ fn revocation_of_a_member_ends_its_renewal_but_spares_that_token() {
 }
 
 #[test]
-fn seventh_version_bars_the_renewed_token_only_for_the_revoked_address() {
-    for (version, uses) in [(Version::SIXTH, 5), (Version::SEVENTH, 5), (Version::SEVENTH, Token::REUSABLE)] {
-        let (mut cluster, [member, other], _) = two_members(version);
+fn renewed_token_is_barred_only_for_the_revoked_address() {
+    for uses in [5, Token::REUSABLE] {
+        let (mut cluster, [member, other], _) = two_members();
         let new = cluster.token(2, uses);
         [member, other].into_iter().for_each(|it| cluster.renew(it, &new).unwrap());
         cluster.revoke(Revoked::Member(member));
         cluster.revoke(Revoked::MemberOnly(other));
-        let is_barred = version == Version::SEVENTH;
-        assert_eq!(cluster.registry.check_uses(&new, member.address).is_err(), is_barred);
+        assert!(cluster.registry.check_uses(&new, member.address).is_err());
         assert_eq!(cluster.registry.check_uses(&new, other.address), Ok(()));
 
         let seed = SeedRecord { address: "s:1".to_owned(), directory_id: Some(9), key: Some(new.seed) };
@@ -198,7 +188,7 @@ fn seventh_version_bars_the_renewed_token_only_for_the_revoked_address() {
         let restored = restored_from(cluster.registry.clone(), seed, 1_000, cluster.now);
         for registry in [&cluster.registry, &recovered, &restored] {
             let admits = |port| registry.check_token(&cluster.joiner(port, &new), cluster.now).is_ok();
-            assert_eq!([1, 3].map(admits), [!is_barred, true]);
+            assert_eq!([1, 3].map(admits), [false, true]);
         }
         let third = cluster.token(3, 1);
         cluster.join(1, &third).unwrap();
@@ -208,7 +198,7 @@ fn seventh_version_bars_the_renewed_token_only_for_the_revoked_address() {
 #[test]
 fn revoked_token_readmits_no_address_that_only_presented_it() {
     for is_direct in [true, false] {
-        let (mut cluster, [member, _], _) = two_members(Version::SIXTH);
+        let (mut cluster, [member, _], _) = two_members();
         let new = cluster.token(2, 5);
         let joined = cluster.join(3, &new).unwrap();
         cluster.renew(member, &new).unwrap();
@@ -219,7 +209,7 @@ fn revoked_token_readmits_no_address_that_only_presented_it() {
 
 #[test]
 fn record_survives_a_recovery_and_a_restore_without_the_signer() {
-    let (mut cluster, [member, _], _) = two_members(Version::SIXTH);
+    let (mut cluster, [member, _], _) = two_members();
     let new = cluster.token(2, 1);
     cluster.renew(member, &new).unwrap();
     let key = Some(cluster.keys[1].public());

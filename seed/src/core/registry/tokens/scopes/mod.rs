@@ -9,11 +9,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coterie_common::state::record::{Record, RecordUpdate, Refusals, cluster_too_old};
+use coterie_common::state::record::{Record, RecordUpdate, Refusals};
 use coterie_common::wire::message::Joiner;
 use coterie_common::{
-    Address, Amounts, CampaignUpdate, Feature, Member, MemberId, Quota, RejectReason, Rejection, Scope,
-    ServiceUpdate, Tags, tag_bytes,
+    Address, Amounts, CampaignUpdate, Member, MemberId, Quota, RejectReason, Rejection, Scope, ServiceUpdate,
+    Tags, tag_bytes,
 };
 
 use super::known_tokens::Bounds;
@@ -40,10 +40,6 @@ impl Registry {
             Err(Rejection::new(RejectReason::NotAllowed, detail))
         } else if !self.is_secure() {
             Err(Rejection::new(RejectReason::NotAllowed, "a scoped token needs a secure cluster"))
-        } else if self.version < joiner.version() {
-            let is_wide = joiner.version().supports(Feature::ConsulFields);
-            let feature = if is_wide { "scopes with `_` or `.` in a service" } else { "scoped tokens" };
-            Err(cluster_too_old(feature, joiner.version(), self.version))
         } else {
             Ok(())
         }

@@ -7,9 +7,7 @@ use coterie_common::state::shard_group::Candidacy;
 use coterie_common::wire::message::{
     Cause, Lapse, OwnAction, Revoked, SeedRecord, Stages, Subject, TagUpdate,
 };
-use coterie_common::{
-    Advertisement, Finding, Health, Restriction, Rights, Service, ServiceInstance, Token, Version,
-};
+use coterie_common::{Advertisement, Finding, Health, Restriction, Rights, Service, ServiceInstance, Token};
 
 use super::*;
 use crate::core::entry::{Applied, Body, DeathRecord};
@@ -60,7 +58,7 @@ impl Cluster {
 
     /// Returns a cluster, a token with `scope`, and two members of that token.
     fn with_team(scope: Scope) -> (Self, Token, [MemberId; 2]) {
-        let mut cluster = Cluster::at(Version::FIFTH);
+        let mut cluster = Cluster::new();
         let token = cluster.scoped(1, scope);
         let members = [1, 2].map(|port| cluster.join(port, &token).unwrap());
         (cluster, token, members)
@@ -136,12 +134,9 @@ impl Cluster {
 }
 
 #[test]
-fn scoped_token_needs_the_fifth_version_and_a_read_only_token_never_joins() {
-    let mut cluster = Cluster::at(Version::FOURTH);
+fn scoped_token_joins_and_a_read_only_token_never_joins() {
+    let mut cluster = Cluster::new();
     let token = cluster.scoped(1, team_a(&[]));
-    let refused = cluster.registry.check_restriction(&cluster.joiner(1, &token)).unwrap_err();
-    assert!(refused.detail.contains("coterie upgrade"), "{refused}");
-    cluster.apply(Body::Upgrade(Version::FIFTH));
     cluster.join(1, &token).unwrap();
     let (reason, detail) = rejection(cluster.commit_join(2, &cluster.restricted(2, Rights::ReadOnly)));
     assert_eq!(reason, RejectReason::NotAllowed);
@@ -382,7 +377,7 @@ fn member_has_the_scope_of_the_token_of_its_own_join() {
 
 #[test]
 fn registry_keeps_tokens_with_members_and_a_limited_number_of_idle_ones() {
-    let cluster = Cluster::at(Version::FIFTH);
+    let cluster = Cluster::new();
     let mut known = KnownTokens::default();
     let mut token = cluster.token(0, 1);
     known.add_member(&token, address(1), &Amounts::default());
@@ -398,7 +393,7 @@ fn registry_keeps_tokens_with_members_and_a_limited_number_of_idle_ones() {
 
 #[test]
 fn scopes_of_all_tokens_in_use_are_limited() {
-    let cluster = Cluster::at(Version::FIFTH);
+    let cluster = Cluster::new();
     let large = Scope { fixed_tags: tags(&[("a", &"x".repeat(SCOPE_BYTES_MAX - 100))]), ..Scope::default() };
     let template = cluster.scoped(0, large);
     let token = |number: u16| Token { number: number.into(), ..template.clone() };
