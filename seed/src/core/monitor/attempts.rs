@@ -14,6 +14,11 @@ use coterie_common::{Epoch, MemberId, Timestamp};
 /// The number of failures in a row from which the work keeps failing. It also applies to plain releases.
 const FAILURES_MIN: u32 = 3;
 
+/// A reported failure of an attempt of this length counts twice, unless it starts the series. Waiting for a third would hide
+/// the outage for more than 30 s. An HTTP client that closes its stream makes such attempts, because its peer reports the failure
+/// only when the last renewal has run out.
+const SLOW_ATTEMPT_MIN: Duration = Duration::from_secs(10);
+
 /// An attempt that lasts this long ends the series. It exceeds the usual network timeouts of up to a minute.
 const ATTEMPT_MAX: Duration = Duration::from_secs(65);
 
@@ -103,7 +108,8 @@ impl Series {
         if is_failure && self.failures == 0 {
             (self.failures, self.first, self.length) = (1, moment.epoch, length);
         } else if is_failure && !is_old {
-            (self.failures, self.length) = (self.failures.saturating_add(1), length.max(self.length));
+            let weight = if end == End::Failure && length >= SLOW_ATTEMPT_MIN { 2 } else { 1 };
+            (self.failures, self.length) = (self.failures.saturating_add(weight), length.max(self.length));
         }
     }
 
@@ -265,11 +271,25 @@ mod tests {
     #[test]
     fn work_that_always_fails_is_one_steady_period() {
         for (seconds, expected) in
-            [(1, Some((3, 17))), (6, Some((18, 54))), (60, Some((180, 485))), (65, None)]
+            [(1, Some((3, 17))), (6, Some((18, 54))), (60, Some((120, 545))), (65, None)]
         {
             assert_eq!(ten_times(seconds, failed(member(0)), None).span('f'), expected, "{seconds} s");
             let mut stated = ten_times(seconds, released(member(0)), Some(Claims::WORK_FAILED));
             assert_eq!(stated.span('f'), expected, "{seconds} s");
+        }
+    }
+
+    /// The work stops at second 0. Each later holder fails after 6 s, and keeps the work for another renewal of up to 10 s.
+    #[test]
+    fn slow_failures_are_an_outage_within_30_seconds() {
+        for first in [failed(member(0)), killed(member(0))] {
+            for seconds in 6..=16 {
+                let mut run = Run::default();
+                run.wait(11).pass(first, None, member(1));
+                (0..5).for_each(|_| _ = run.wait(seconds).pass(failed(member(1)), None, member(1)));
+                let (start, _) = run.span('f').unwrap();
+                assert!(start < 30, "attempts of {seconds} s after {first:?} are listed at {start} s");
+            }
         }
     }
 
@@ -279,7 +299,7 @@ mod tests {
         for seconds in [15, 15, 6].repeat(3) {
             run.wait(seconds).pass(failed(member(0)), None, member(0));
         }
-        assert_eq!(run.span('f'), Some((36, 102)));
+        assert_eq!(run.span('f'), Some((30, 108)));
     }
 
     #[test]
