@@ -57,7 +57,7 @@ jobs:
           - .ci/full
           - .ci/search runs nodes properties debian
           - .ci/search fuzz
-          - .ci/search release judge
+          - .ci/search release problems
           - .ci/search faults benchmarks old_upgrades
           - .ci/search inherited install wasm platforms
     runs-on: ubuntu-24.04

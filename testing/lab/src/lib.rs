@@ -7,6 +7,7 @@
 #![cfg(target_os = "linux")]
 
 mod containers;
+mod control_group;
 mod delay;
 mod fault;
 mod host;
@@ -31,6 +32,7 @@ use namespaces::Namespaces;
 use strain::Strain;
 
 pub use containers::engine_answers;
+pub use control_group::ControlGroup;
 pub use delay::Delay;
 pub use fault::{HostFault, Victim};
 pub use host::LabHost;

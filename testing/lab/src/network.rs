@@ -147,7 +147,8 @@ impl Lab {
         run("nsenter", &["--net=/proc/self/ns/net", "iptables", "-V"]).is_ok()
     }
 
-    pub(super) fn iptables(&self, index: usize, args: &[&str]) -> io::Result<()> {
+    /// Runs `iptables` with `args` on a host.
+    pub fn iptables(&self, index: usize, args: &[&str]) -> io::Result<()> {
         let mut command: Vec<String> = match &self.backend {
             Backend::Containers(containers) => {
                 vec!["nsenter".to_owned(), format!("--net=/proc/{}/ns/net", containers.pid(index)?)]

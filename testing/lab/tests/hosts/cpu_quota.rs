@@ -5,12 +5,13 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, PipeReader};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use coterie_common::base::clock::{Clock, sleep_thread};
 use coterie_common::health::warnings::CPU_THROTTLED;
+use coterie_lab::ControlGroup;
 use coterie_local_cluster::{Layout, NodeProcess};
 use serde_json::{Value, json};
 
@@ -21,37 +22,6 @@ use crate::{benchmark_command, report_skipped};
 const MEMBERS: u32 = 1_000;
 
 const PERIOD: Duration = Duration::from_millis(100);
-
-/// A control group with the CPU controller, of version 1 or 2.
-struct Group(PathBuf);
-
-impl Group {
-    fn create(name: &str) -> Option<Self> {
-        let root =
-            ["/sys/fs/cgroup/cpu", "/sys/fs/cgroup"].map(Path::new).into_iter().find(|it| it.is_dir())?;
-        let path = root.join(format!("coterie-test-{name}-{}", std::process::id()));
-        fs::create_dir(&path).ok()?;
-        let group = Group(path);
-        ["cpu.max", "cpu.cfs_quota_us"].iter().any(|file| group.0.join(file).exists()).then_some(group)
-    }
-
-    fn limit(&self, process: u32, cores: f64) {
-        let file = if self.0.join("cpu.max").exists() { "cpu.max" } else { "cpu.cfs_quota_us" };
-        fs::write(self.0.join(file), PERIOD.mul_f64(cores).as_micros().to_string()).unwrap();
-        fs::write(self.0.join("cgroup.procs"), process.to_string()).unwrap();
-    }
-
-    fn throttled_periods(&self) -> u64 {
-        let text = fs::read_to_string(self.0.join("cpu.stat")).unwrap();
-        text.lines().find_map(|line| line.strip_prefix("nr_throttled ")?.parse().ok()).unwrap()
-    }
-}
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir(&self.0);
-    }
-}
 
 /// A process of light members that read services.
 struct Members {
@@ -123,7 +93,7 @@ fn sockets(process: u32) -> BTreeSet<PathBuf> {
 #[test]
 fn throttled_follower_keeps_its_sessions() {
     // The group must outlive the seed, because only an empty one can be removed.
-    let Some(group) = Group::create("follower") else {
+    let Some(group) = ControlGroup::create("follower") else {
         return report_skipped("a CPU quota: it requires root and a writable cgroup file system");
     };
     let layout = Layout {
@@ -146,10 +116,11 @@ fn throttled_follower_keeps_its_sessions() {
     members.change_health(400);
     let needed_cores = (processor_time(process) - used).div_duration_f64(clock.now().since(began));
     let before = sockets(process);
-    group.limit(process, 0.6 * needed_cores);
+    group.limit(Some(0.6 * needed_cores), PERIOD).unwrap();
+    group.add(process).unwrap();
     members.change_health(1_000);
 
-    assert!(group.throttled_periods() > 20, "the quota did not throttle the seed");
+    assert!(group.throttled_periods() > Some(20), "the quota did not throttle the seed");
     let kept = sockets(process).intersection(&before).count();
     assert!(kept > MEMBERS as usize, "the seed kept {kept} of {} connections", before.len());
     assert_eq!(members.wait_until_settled(), 0, "leases have lapsed");
@@ -157,14 +128,15 @@ fn throttled_follower_keeps_its_sessions() {
 
 #[test]
 fn throttled_seed_and_peer_warn_until_the_load_ends() {
-    let Some(group) = Group::create("warning") else {
+    let Some(group) = ControlGroup::create("warning") else {
         return report_skipped("a CPU quota: it requires root and a writable cgroup file system");
     };
     let test = common::http::cluster(1, 1);
     // A busy neighbour uses up the quota, whatever the speed of the machine.
     let neighbour = NodeProcess::spawn(Command::new("sh").args(["-c", "while :; do :; done"])).unwrap();
     let nodes = test.cluster.nodes.iter().map(|node| node.process.as_ref().unwrap());
-    nodes.chain([&neighbour]).for_each(|process| group.limit(process.id(), 0.2));
+    group.limit(Some(0.2), PERIOD).unwrap();
+    nodes.chain([&neighbour]).for_each(|process| group.add(process.id()).unwrap());
     let problems = || get(http_address(&test, 0), "/v1/problems").2;
     wait_until("both warnings", || {
         sleep_thread(PERIOD);

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use coterie::{Leadership, LocalMember};
@@ -13,7 +13,7 @@ use coterie_local_cluster::NodeProcess;
 use coterie_local_cluster::directory::seed_list_path;
 
 use super::record::Write;
-use super::store::socket_path;
+use crate::harness::{socket_path, test_on};
 
 /// The variables that give a candidate its address and the lab's directory.
 const ADDRESS: &str = "COTERIE_NEMESIS_CANDIDATE";
@@ -25,11 +25,8 @@ const WORK_TIME: Duration = Duration::from_millis(5);
 /// Starts a candidate on a host of the lab.
 pub(super) fn start(lab: &Lab, host: usize) -> NodeProcess {
     let output = File::options().create(true).append(true).open(output_path(lab, host)).unwrap();
-    let mut command = Command::new("ip");
+    let mut command = test_on(lab, host, "elections::candidate::candidate_process");
     command
-        .args(["netns", "exec", &format!("{}-{}", lab.name(), lab.hosts[host].name)])
-        .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "elections::candidate::candidate_process", "--nocapture"])
         .env(ADDRESS, lab.hosts[host].address.to_string())
         .env(DIRECTORY, lab.path())
         .stdout(Stdio::null())

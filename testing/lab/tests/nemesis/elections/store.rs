@@ -1,19 +1,14 @@
 //! The fenced store. It refuses a write whose token is lower than one that it has seen.
 
-use std::os::unix::net::UnixDatagram;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use super::record::{Received, Write};
+use crate::harness::StoreSocket;
 
-/// A store that listens on a Unix socket, which the candidates reach from every network namespace.
 pub(super) struct Store {
     writes: Arc<Mutex<Vec<Received>>>,
-    path: PathBuf,
-}
-
-pub(super) fn socket_path(directory: &Path) -> PathBuf {
-    directory.join("store.socket")
+    _socket: StoreSocket,
 }
 
 /// Decides on one write, given the writes that the store has received before.
@@ -28,17 +23,12 @@ fn last_accepted(writes: &[Received]) -> Option<&Write> {
 
 impl Store {
     pub(super) fn start(directory: &Path) -> Self {
-        let store = Store { writes: Arc::default(), path: socket_path(directory) };
-        let socket = UnixDatagram::bind(&store.path).unwrap();
-        let writes = Arc::clone(&store.writes);
-        std::thread::spawn(move || {
-            let mut buffer = [0; 256];
-            while let length @ 1.. = socket.recv(&mut buffer).unwrap() {
-                let write = Write::decode(str::from_utf8(&buffer[..length]).unwrap());
-                receive(&mut writes.lock().unwrap(), write);
-            }
+        let writes = Arc::<Mutex<Vec<Received>>>::default();
+        let stored = Arc::clone(&writes);
+        let socket = StoreSocket::listen(directory, move |bytes| {
+            receive(&mut stored.lock().unwrap(), Write::decode(str::from_utf8(bytes).unwrap()));
         });
-        store
+        Store { writes, _socket: socket }
     }
 
     /// Returns all writes in the order of their arrival.
@@ -48,12 +38,5 @@ impl Store {
 
     pub(super) fn last_accepted(&self) -> Option<Write> {
         last_accepted(&self.writes.lock().unwrap()).cloned()
-    }
-}
-
-impl Drop for Store {
-    fn drop(&mut self) {
-        // An empty datagram ends the thread.
-        let _ = UnixDatagram::unbound().and_then(|socket| socket.send_to(&[], &self.path));
     }
 }

@@ -1,6 +1,6 @@
 //! Collects what the nodes show. It long-polls the seeds and peers over HTTP, and reads the Python programs' reports.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::cluster::{Cluster, Kind, OPERATOR_HOST, kind_of};
 use super::record::{Act, Leader, Record, Shown, Subject};
+use crate::harness::request;
 
 /// The time limit for each step of an HTTP request. `/v1/seeds` waits 5 s for a seed that is cut off.
 const HTTP_TIME_MAX: Duration = Duration::from_secs(10);
@@ -163,19 +164,7 @@ pub(super) fn get_json(address: SocketAddr, path: &str) -> Result<Value, String>
 
 /// Returns the status and the body of a response.
 fn get(address: SocketAddr, path: &str) -> io::Result<(u16, String)> {
-    let mut stream = TcpStream::connect_timeout(&address, HTTP_TIME_MAX)?;
+    let stream = TcpStream::connect_timeout(&address, HTTP_TIME_MAX)?;
     stream.set_read_timeout(Some(HTTP_TIME_MAX))?;
-    stream.write_all(
-        format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes(),
-    )?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    // A node that is killed may leave a part of its response.
-    let parse = || {
-        let (head, body) = response.split_once("\r\n\r\n")?;
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-        let status = head.split(' ').nth(1)?.parse().ok()?;
-        (length.unwrap_or("0").parse() == Ok(body.len())).then(|| (status, body.to_owned()))
-    };
-    parse().ok_or_else(|| io::Error::other(format!("incomplete response {response:?}")))
+    request(stream, &format!("GET {path}"), &format!("\r\nHost: {address}"), "")
 }

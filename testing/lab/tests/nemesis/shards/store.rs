@@ -1,38 +1,25 @@
 //! The fenced store. It passes the workers' writes to a [`Record`] in the order of their arrival.
 
-use std::os::unix::net::UnixDatagram;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
 use coterie_common::base::clock::time_including_suspend;
 
 use super::record::{Record, Write};
+use crate::harness::StoreSocket;
 
-/// A store that listens on a Unix socket, which the workers reach from every network namespace.
 pub(super) struct Store {
     arrivals: mpsc::Receiver<Write>,
     record: Record,
-    path: PathBuf,
-}
-
-pub(super) fn socket_path(directory: &Path) -> PathBuf {
-    directory.join("store.socket")
+    _socket: StoreSocket,
 }
 
 impl Store {
     pub(super) fn start(directory: &Path) -> Self {
-        let path = socket_path(directory);
-        let socket = UnixDatagram::bind(&path).unwrap();
         let (sender, arrivals) = mpsc::channel();
-        // A full socket would block the workers while the nemesis is busy.
-        std::thread::spawn(move || {
-            let mut buffer = [0; 256];
-            while let length @ 1.. = socket.recv(&mut buffer).unwrap() {
-                let _ = sender.send(Write::decode(&buffer[..length]));
-            }
-        });
-        Store { arrivals, record: Record::default(), path }
+        let socket = StoreSocket::listen(directory, move |bytes| drop(sender.send(Write::decode(bytes))));
+        Store { arrivals, record: Record::default(), _socket: socket }
     }
 
     /// Takes writes for `time`, and returns the record so far.
@@ -42,12 +29,5 @@ impl Store {
             self.record.receive(write);
         }
         &self.record
-    }
-}
-
-impl Drop for Store {
-    fn drop(&mut self) {
-        // An empty datagram ends the thread.
-        let _ = UnixDatagram::unbound().and_then(|socket| socket.send_to(&[], &self.path));
     }
 }

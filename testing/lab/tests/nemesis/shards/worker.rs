@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use coterie::{Candidacy, LocalMember, Shard};
@@ -16,7 +16,7 @@ use coterie_local_cluster::directory::seed_list_path;
 
 use super::SHARDS;
 use super::record::Write;
-use super::store::socket_path;
+use crate::harness::{command_on, socket_path, test_on};
 
 /// The variables that give a Rust worker its name, its address and the lab's directory.
 const NAME: &str = "COTERIE_NEMESIS_WORKER";
@@ -51,17 +51,14 @@ pub(super) fn start(lab: &Lab, host: usize, kind: Kind) -> NodeProcess {
 /// Starts a worker that listens at `address`. Its name is always the usual address of its host.
 pub(super) fn start_at(lab: &Lab, host: usize, kind: Kind, address: Address) -> NodeProcess {
     let (name, address, directory) = (lab.hosts[host].address.to_string(), address.to_string(), lab.path());
-    let mut command = Command::new("ip");
-    command.args(["netns", "exec", &format!("{}-{}", lab.name(), lab.hosts[host].name)]);
+    let mut command = match kind {
+        Kind::Rust => test_on(lab, host, "shards::worker::worker_process"),
+        Kind::PythonThreads | Kind::PythonAsyncio => command_on(lab, host, "python3"),
+    };
     match kind {
-        Kind::Rust => command
-            .arg(std::env::current_exe().unwrap())
-            .args(["--exact", "shards::worker::worker_process", "--nocapture"])
-            .env(NAME, &name)
-            .env(ADDRESS, &address)
-            .env(DIRECTORY, directory),
+        Kind::Rust => command.env(NAME, &name).env(ADDRESS, &address).env(DIRECTORY, directory),
         Kind::PythonThreads | Kind::PythonAsyncio => command
-            .args(["python3", "-B", SCRIPT, &format!("{kind:?}"), &name, &address, &SHARDS.to_string()])
+            .args(["-B", SCRIPT, &format!("{kind:?}"), &name, &address, &SHARDS.to_string()])
             .args([seed_list_path(directory), socket_path(directory)])
             .args([order_path(directory, &name), failure_path(directory, &name)])
             .env("PYTHONPATH", PYTHON_CLIENT),
