@@ -6,8 +6,8 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use coterie_common::Address;
 use coterie_common::net::ports;
+use coterie_common::{Address, Version};
 use coterie_local_cluster::NodeProcess;
 use serde_json::Value;
 
@@ -59,7 +59,7 @@ impl Stored {
         seeds
     }
 
-    /// Starts the only voter, and checks its whole state: also the version, the services and the leaders.
+    /// Starts the only voter, and checks its whole state: also the services and the leaders.
     fn start_only_voter(&self) -> Seed {
         // With this timeout the seed keeps the stored members, although they do not run.
         let mut seed = self.start(self.seeds()[0], &["--failure-timeout", "60s"]);
@@ -75,20 +75,20 @@ impl Stored {
             let found = json(seed.http, path);
             assert!(includes(&found, expected), "{path} is {found}, and was {expected}");
         }
-        self.assert_version(&seed);
+        Self::assert_raised(&seed);
         seed
     }
 
-    fn assert_version(&self, seed: &Seed) {
-        let version = self.expected["cluster_version"].as_u64().unwrap_or(1);
+    /// Checks that the seed has raised the version and the limits.
+    fn assert_raised(seed: &Seed) {
+        let version = Version::OLDEST;
         let mut metrics = String::new();
         wait_until("the seed's metrics", || {
             metrics = get(seed.http, "/metrics").2;
             metrics.contains("\ncoterie_cluster_version ")
         });
         assert!(metrics.contains(&format!("\ncoterie_cluster_version {version}\n")), "{metrics}");
-        // Only the archives with restricted tokens have large views.
-        assert_eq!(metrics.contains("\ncoterie_large_views 1\n"), self.expected.get("inspected").is_some());
+        assert!(metrics.contains("\ncoterie_large_views 1\n"), "{metrics}");
     }
 
     /// Checks that the revoked tokens stay revoked, and that the others admit a peer.
@@ -216,6 +216,7 @@ fn released_store_keeps_leases_and_revocations() {
         drop(seed);
         let registry = stored.store_of(stored.seeds()[2]).snapshot().unwrap().unwrap();
         assert_eq!(registry.lease(), Duration::from_millis(500));
+        assert_eq!((registry.version(), registry.has_large_views()), (Version::OLDEST, true));
     });
 }
 
@@ -231,7 +232,7 @@ fn released_store_keeps_snapshot_and_seed_changes() {
 }
 
 #[test]
-fn released_stores_keep_their_version_services_and_leaders() {
+fn released_stores_keep_their_services_and_leaders() {
     for stored in Stored::of_each_version() {
         let mut seed = stored.start_only_voter();
         if let Some(mut expected) = stored.expected.get("tokens").cloned() {
@@ -275,7 +276,7 @@ fn released_store_keeps_each_kind_of_event() {
 }
 
 #[test]
-fn released_backups_restore_with_their_version_and_tokens() {
+fn released_backups_restore_raised_and_with_their_tokens() {
     // Each archive runs a seed and several peers, so all at once would overload two cores.
     for batch in Stored::of_each_version().collect::<Vec<_>>().chunks(6) {
         in_parallel(batch, assert_backup_restores);
@@ -289,10 +290,12 @@ fn assert_backup_restores(stored: &Stored) {
         let output = command().arg("backup").args(arguments).current_dir(directory).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     }
+    let written = stored.store_of(name).snapshot().unwrap().unwrap();
+    assert_eq!((written.version(), written.has_large_views()), (Version::OLDEST, true));
     let mut seed = stored.start(name, &[]);
     wait_until("the restored seed to lead", || seed.log.events().iter().any(|event| event.event == "LEADER"));
     stored.assert_tokens(&mut seed);
-    stored.assert_version(&seed);
+    Stored::assert_raised(&seed);
     wait_until("a view", || get(seed.http, "/v1/view").0 == 200);
     let (view, former) = (json(seed.http, "/v1/view"), &stored.expected["view"]);
     assert_ne!(view["cluster_id"], former["cluster_id"]);

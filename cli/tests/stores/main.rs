@@ -7,6 +7,7 @@
 #[path = "../formats/archive.rs"]
 mod archive;
 mod node_files;
+mod raise;
 mod together;
 
 use coterie_test_support as common;

@@ -1,4 +1,4 @@
-//! The three seeds of an archive start together, settle their logs through Raft, and are upgraded.
+//! The three seeds of an archive start together, settle their logs through Raft, and raise their version.
 //!
 //! A store fixes the addresses of its seeds, so each test has a network namespace.
 
@@ -7,13 +7,16 @@ use std::io::Read;
 use std::net::TcpStream;
 use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
+use std::thread::Builder;
 
 use coterie_common::Version;
+use coterie_common::base::clock::wall;
 use coterie_local_cluster::NodeProcess;
 use serde_json::{Map, Value, json};
 
 use super::archive::{self, Seed, Stored, extract, includes};
-use crate::common::{became_true, manifest, wait_until};
+use crate::common::{became_true, command, manifest, wait_until};
 
 /// Moves the calling thread, with its later sockets and children, into a new network namespace.
 pub(super) fn enter_new_network() {
@@ -34,7 +37,7 @@ impl Stored {
         self.start_at(name.parse().unwrap(), name, &["--failure-timeout=4s", "--lease=60s"])
     }
 
-    fn start_all(&self) -> [Seed; 3] {
+    pub(super) fn start_all(&self) -> [Seed; 3] {
         [0, 1, 2].map(|position| self.start_in_place(position))
     }
 
@@ -65,14 +68,36 @@ impl Stored {
         }
     }
 
-    /// Raises the cluster version, kills the seeds, and starts them again.
-    fn upgrade_and_restart(&self, seeds: [Seed; 3]) -> [Seed; 3] {
-        wait_until("the upgrade", || self.run(&["upgrade"]).status.success());
-        drop(seeds);
+    /// Checks that each stored token allows a read unless it was revoked.
+    fn assert_tokens(&self) {
+        // Beside this copy of the seed list, the command finds no seed's key.
+        let (files, laptop) = (self.directory.path(), tempfile::tempdir().unwrap());
+        fs::copy(files.join("config.csv"), laptop.path().join("config.csv")).unwrap();
+        for (token, is_valid) in
+            [("join.token", true), ("revoked.token", false), ("revoked-member.token", false)]
+        {
+            fs::copy(files.join(token), laptop.path().join("file")).unwrap();
+            let output =
+                command().args(["status", "--token-file=file"]).current_dir(laptop.path()).output().unwrap();
+            let is_revoked = String::from_utf8_lossy(&output.stderr).contains("revoked");
+            assert_eq!((output.status.success(), is_revoked), (is_valid, !is_valid), "{token}: {output:?}");
+        }
+    }
+
+    /// Starts the seeds. Checks that they reach `version` with large views, and that they have the recorded state.
+    pub(super) fn start_and_check(&self, version: Version) -> [Seed; 3] {
         let mut seeds = self.start_all();
         self.assert_one_cluster(&mut seeds);
-        assert_version(&seeds, Version::LATEST);
+        assert_raised(&seeds, version);
+        self.assert_work(&seeds);
+        if self.directory.path().join("revoked.token").exists() {
+            self.assert_tokens();
+        }
         seeds
+    }
+
+    fn upgrade(&self) {
+        wait_until("the upgrade", || self.run(&["upgrade"]).status.success());
     }
 
     /// Returns the index and the cluster version of each seed's snapshot, and the index of its last entry.
@@ -85,32 +110,75 @@ impl Stored {
     }
 }
 
-fn assert_version(seeds: &[Seed; 3], version: Version) {
+fn assert_raised(seeds: &[Seed; 3], version: Version) {
+    let lines = [format!("\ncoterie_cluster_version {version}\n"), "\ncoterie_large_views 1\n".to_owned()];
     for seed in seeds {
-        wait_until("the cluster version", || {
-            archive::json(seed.http, "/v1/versions")["cluster_version"] == version.0
+        wait_until("the cluster version and large views", || {
+            let metrics = archive::get(seed.http, "/metrics").2;
+            lines.iter().all(|line| metrics.contains(line))
         });
     }
 }
 
-#[test]
-fn three_released_stores_form_their_cluster_and_upgrade() {
-    enter_new_network();
-    for release in manifest::RELEASES {
-        for name in ["open", "secure"] {
-            println!("{release}/{name}");
-            let stored = Stored::unpack(release, name);
-            let mut seeds = stored.start_all();
-            stored.assert_one_cluster(&mut seeds);
-            stored.assert_work(&seeds);
-            stored.assert_work(&stored.upgrade_and_restart(seeds));
+/// Returns the first event of this `kind` in a seed's history of the cluster.
+pub(super) fn first_event(seed: &Seed, kind: &str) -> Value {
+    let history = archive::json(seed.http, "/v1/history?cluster=true");
+    let event = history["events"].as_array().unwrap().iter().find(|event| event["kind"] == kind);
+    event.unwrap_or_else(|| panic!("no {kind} in {history}")).clone()
+}
+
+/// The release that has only `members.txt` in its archives. A seed translates its stores when it opens them.
+pub(super) const FIRST_RELEASE: &str = "b7a2f8a";
+
+/// Returns the release and the name of each archive of three seeds.
+pub(super) fn archives() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let later = manifest::RELEASES.into_iter().flat_map(|release| [(release, "open"), (release, "secure")]);
+    [(FIRST_RELEASE, "open"), (FIRST_RELEASE, "snapshot")].into_iter().chain(later)
+}
+
+/// Unpacks and checks each of `archives` in its own network. A few run at once, because most of the time is an election.
+pub(super) fn check_each(
+    archives: impl Iterator<Item = (&'static str, &'static str)> + Send,
+    check: fn(&Stored),
+) {
+    let archives = Mutex::new(archives);
+    let next = || archives.lock().unwrap().next();
+    std::thread::scope(|threads| {
+        for _ in 0..3 {
+            threads.spawn(|| {
+                while let Some((release, name)) = next() {
+                    let run = move || {
+                        enter_new_network();
+                        let is_first = release == FIRST_RELEASE;
+                        check(&if is_first {
+                            unpack_first_release(name)
+                        } else {
+                            Stored::unpack(release, name)
+                        });
+                    };
+                    // A panic prints the thread's name.
+                    Builder::new().name(format!("{release}/{name}")).spawn(run).unwrap().join().unwrap();
+                }
+            });
         }
-    }
+    });
+}
+
+/// The seeds are killed after both entries of the raise, and again after `coterie upgrade`.
+#[test]
+fn three_released_stores_raise_their_cluster_and_upgrade() {
+    check_each(archives(), |stored| {
+        drop(stored.start_and_check(Version::OLDEST));
+        let seeds = stored.start_and_check(Version::OLDEST);
+        stored.upgrade();
+        drop(seeds);
+        stored.start_and_check(Version::LATEST);
+    });
 }
 
 /// Unpacks an archive of the first release, which has `members.txt` in place of `expected.json`.
 fn unpack_first_release(name: &str) -> Stored {
-    let directory = extract("b7a2f8a", name);
+    let directory = extract(FIRST_RELEASE, name);
     let [list, view] =
         ["config.csv", "members.txt"].map(|it| fs::read_to_string(directory.path().join(it)).unwrap());
     let member = |line: &str| {
@@ -130,17 +198,6 @@ fn unpack_first_release(name: &str) -> Stored {
     }
 }
 
-#[test]
-fn three_stores_of_the_first_release_form_their_cluster_and_upgrade() {
-    enter_new_network();
-    for name in ["open", "snapshot"] {
-        let stored = unpack_first_release(name);
-        let mut seeds = stored.start_all();
-        stored.assert_one_cluster(&mut seeds);
-        stored.upgrade_and_restart(seeds);
-    }
-}
-
 /// Returns the number of members that have left since the archive's view.
 fn leaves_since(stored: &Stored, seed: &Seed) -> usize {
     let (ended, last) = (archive::json(seed.http, "/v1/ended"), stored.expected["view"]["epoch"].as_u64());
@@ -153,21 +210,28 @@ fn leaves_since(stored: &Stored, seed: &Seed) -> usize {
 }
 
 /// Starts the first seed with the `second`, and the remaining one once those two serve a view. The cluster must then
-/// have this `version`, and this number of `leaves` after the stored view.
+/// have this number of `leaves` after the stored view. It has the archive's entry for version 8 if it `keeps_upgrade`.
 ///
 /// The last seed of the archive was the leader, and only its log has the tail. If it is among the first two, it must win
 /// the election and commit the tail. Otherwise it must drop it.
-fn assert_tail_is_settled(name: &str, second: usize, version: Version, leaves: usize) {
+fn assert_tail_is_settled(name: &str, second: usize, keeps_upgrade: bool, leaves: usize) {
     enter_new_network();
     let stored = Stored::unpack("64252871", name);
+    let started = wall().to_string();
     let (first, second_seed) = (stored.start_in_place(0), stored.start_in_place(second));
     wait_until("a view", || {
         TcpStream::connect(first.http).is_ok() && archive::get(first.http, "/v1/view").0 == 200
     });
     let mut seeds = [first, second_seed, stored.start_in_place(3 - second)];
     stored.assert_one_cluster(&mut seeds);
-    assert_version(&seeds, version);
-    let seeds = stored.upgrade_and_restart(seeds);
+    assert_raised(&seeds, Version::OLDEST);
+    let upgrade = first_event(&seeds[0], "cluster_upgraded");
+    assert_eq!(upgrade["at"].as_str().unwrap() < started.as_str(), keeps_upgrade, "{upgrade}");
+    stored.upgrade();
+    drop(seeds);
+    let mut seeds = stored.start_all();
+    stored.assert_one_cluster(&mut seeds);
+    assert_raised(&seeds, Version::LATEST);
     for seed in &seeds {
         assert_eq!(leaves_since(&stored, seed), leaves);
     }
@@ -179,30 +243,30 @@ fn assert_tail_is_settled(name: &str, second: usize, version: Version, leaves: u
 #[test]
 fn archives_of_an_upgrade_have_unequal_logs() {
     let [lagging, follower, leader] = Stored::unpack("64252871", "missed-upgrade").logs();
-    assert_eq!([lagging.1, follower.1, leader.1], [Version::FIFTH, Version::EIGHTH, Version::EIGHTH]);
+    assert_eq!([lagging.1, follower.1, leader.1], [Version(5), Version::EIGHTH, Version::EIGHTH]);
     assert!(lagging.2 < follower.0 && follower.2 + 2 <= leader.2, "{lagging:?} {follower:?} {leader:?}");
 
     let [first, second, leader] = Stored::unpack("64252871", "uncommitted-upgrade").logs();
-    assert_eq!([first.1, second.1, leader.1], [Version::FIFTH; 3]);
+    assert_eq!([first.1, second.1, leader.1], [Version(5); 3]);
     assert!(first.0 != leader.0 && first.2.max(second.2) < leader.2, "{first:?} {second:?} {leader:?}");
 }
 
 #[test]
 fn seed_that_missed_the_upgrade_follows_a_seed_without_the_tail() {
-    assert_tail_is_settled("missed-upgrade", 1, Version::EIGHTH, 0);
+    assert_tail_is_settled("missed-upgrade", 1, true, 0);
 }
 
 #[test]
 fn seed_that_missed_the_upgrade_follows_the_seed_with_the_tail() {
-    assert_tail_is_settled("missed-upgrade", 2, Version::EIGHTH, 1);
+    assert_tail_is_settled("missed-upgrade", 2, true, 1);
 }
 
 #[test]
 fn uncommitted_upgrade_is_dropped_if_another_seed_leads() {
-    assert_tail_is_settled("uncommitted-upgrade", 1, Version::FIFTH, 0);
+    assert_tail_is_settled("uncommitted-upgrade", 1, false, 0);
 }
 
 #[test]
 fn uncommitted_upgrade_is_committed_if_its_seed_leads() {
-    assert_tail_is_settled("uncommitted-upgrade", 2, Version::EIGHTH, 0);
+    assert_tail_is_settled("uncommitted-upgrade", 2, true, 0);
 }
