@@ -58,7 +58,7 @@ jobs:
           - .ci/search runs nodes properties debian
           - .ci/search fuzz
           - .ci/search release problems
-          - .ci/search faults benchmarks old_upgrades
+          - .ci/search faults benchmarks
           - .ci/search inherited install wasm platforms
     runs-on: ubuntu-24.04
     timeout-minutes: 360

@@ -1,4 +1,4 @@
-//! The load and the checks for services, elections, shards and leases, and for the features that the upgrade enables.
+//! The load and the checks for services, elections, shards and leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -165,14 +165,8 @@ impl Mixed {
         }
     }
 
-    pub(crate) fn check_version_5_is_refused(&self) {
-        let join = async { self.writers[0].shard_group("jobs", SHARDS).join().await.map(drop) };
-        let refused = self.runtime.block_on(with_deadline("the refusal of the group", join));
-        assert!(matches!(refused, Err(Error::NeedsUpgrade(_))), "{refused:?}");
-    }
-
     /// A member that joined the old seeds owns shards and registers an instance, without a restart.
-    pub(crate) fn check_version_5_works(&self) {
+    pub(crate) fn check_new_work_starts(&self) {
         let member = &self.writers[0];
         self.runtime.block_on(with_deadline("all shards and the registration", async {
             let mut candidacy = member.shard_group("jobs", SHARDS).join().await.unwrap();

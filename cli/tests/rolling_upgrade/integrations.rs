@@ -1,4 +1,4 @@
-//! The checks for Consul's API, DNS, the registrations file and broadcasts, and for what cluster version 6 enables.
+//! The checks for Consul's API, DNS, the registrations file, broadcasts and the history.
 
 use std::net::UdpSocket;
 use std::path::Path;
@@ -10,7 +10,8 @@ use crate::common::{ClusterLogs, DEADLINE, wait_until, with_deadline};
 use crate::{HTTP_TOKEN, Mixed};
 
 /// The options of the *agent*: a peer that serves Consul's API and DNS.
-const AGENT_OPTIONS: [&str; 3] = ["--consul=0", "--dns=0", "--registrations-file=registrations.json"];
+const AGENT_OPTIONS: [&str; 4] =
+    ["--consul=0", "--dns=0", "--registrations-file=registrations.json", "--services-dir=services"];
 
 impl Mixed {
     /// Adds the agent with the old program, and registers a service with it.
@@ -21,24 +22,20 @@ impl Mixed {
         let agent = self.with_agent_options(&self.old.clone(), |mixed| mixed.cluster.add_peer());
         self.agent = Some(agent);
         self.register(agent, "shop");
-        if self.has_files {
-            // With this name, the registrations file has format 2.
-            self.register(agent, "My_Cart");
-        }
+        // With this name, the registrations file has format 2.
+        self.register(agent, "My_Cart");
     }
 
     /// Waits for the services that the agent got while it ran the old program.
     pub(crate) fn wait_for_first_registrations(&self, agent: usize) {
-        let names: &[&str] = if self.has_files { &["shop", "My_Cart", "mail"] } else { &["shop"] };
-        names.iter().for_each(|name| self.wait_for_registration(agent, name));
+        ["shop", "My_Cart", "mail"].iter().for_each(|name| self.wait_for_registration(agent, name));
     }
 
     fn with_agent_options<T>(&mut self, program: &Path, start: impl FnOnce(&mut Self) -> T) -> T {
         let layout = &mut self.cluster.cluster.layout;
         let usual = layout.peer_args.clone();
         layout.peer_args.extend(AGENT_OPTIONS.map(String::from));
-        layout.peer_args.extend(self.has_files.then(|| "--services-dir=services".to_owned()));
-        // A release before 0.6.0 broadcasts its stdin without this option, and rejects it.
+        // The old program broadcasts its stdin without this option, and rejects it.
         layout.peer_args.extend((program == self.new).then(|| "--broadcast-stdin".to_owned()));
         layout.program = program.into();
         let result = start(self);
@@ -104,14 +101,14 @@ impl Mixed {
         events.iter().map(|event| ["epoch", "kind"].map(|key| event[key].clone())).collect()
     }
 
-    /// Waits until each seed's history has the `earlier` events, and the upgrade after them if it `is_upgraded`.
-    pub(crate) fn check_history_continues(&self, earlier: &[[Value; 2]], is_upgraded: bool) {
+    /// Waits until each seed's history has the `earlier` events, and the upgrade after them.
+    pub(crate) fn check_history_continues(&self, earlier: &[[Value; 2]]) {
         assert!(!earlier.is_empty());
         for seed in self.cluster.seeds() {
             wait_until("the earlier events and the upgrade", || {
                 let events = self.cluster_events(seed);
                 let has_upgrade = events.iter().any(|[_, kind]| kind == "cluster_upgraded");
-                events.starts_with(earlier) && has_upgrade == is_upgraded
+                events.starts_with(earlier) && has_upgrade
             });
         }
     }
@@ -124,8 +121,8 @@ impl Mixed {
         self.wait_for_first_registrations(agent);
     }
 
-    /// Restarts the agent with the new program. It keeps its registrations, and accepts a name of version 6. A release
-    /// with such names then reads the file that the new program wrote.
+    /// Restarts the agent with the new program. It keeps its registrations, and accepts another. The old program then
+    /// reads the file that the new program wrote.
     pub(crate) fn upgrade_agent(&mut self, agent: usize) {
         self.restart_agent(agent, &self.new.clone());
         self.register(agent, "My_Shop");
@@ -135,10 +132,8 @@ impl Mixed {
                 serde_json::from_str::<Value>(&body).unwrap()["events"][0].is_object()
             });
         }
-        if self.has_files {
-            self.restart_agent(agent, &self.old.clone());
-            self.wait_for_registration(agent, "My_Shop");
-        }
+        self.restart_agent(agent, &self.old.clone());
+        self.wait_for_registration(agent, "My_Shop");
         self.wait_for_agreement();
     }
 }

@@ -1,19 +1,17 @@
-//! Upgrades a running cluster of each release under load, with a snapshot sent in each direction and one rollback.
+//! Upgrades a running cluster of the previous release under load, with a snapshot sent in each direction and one rollback.
 //!
-//! The load changes tags. If the release has services and elections, it also changes health and hands a leadership over.
-//! If the release has shard groups and registered instances, every peer owns shards and has an instance. One more
-//! peer then serves Consul's API and DNS, exchanges broadcasts, and is upgraded with its registrations file.
-//! If the release has a history and service files, the seeds keep that history, and that peer also goes back to the release.
-//! A Python member then stays through the upgrade too. It needs `python3`, and the package built in `clients/python`.
-//! If the release has operators' tokens, an operator drains one peer before the upgrade, and ends that drain after it.
+//! The load changes tags and health, and hands a leadership over. Every peer owns shards and has an instance. One more
+//! peer serves Consul's API and DNS, exchanges broadcasts, and is upgraded with its registrations file and taken back.
+//! An operator drains one peer before the upgrade, and ends that drain after it. The seeds keep their history.
+//! A Python member stays through the upgrade too. It needs `python3`, and the package built in `clients/python`.
 //!
-//! The tests need the releases' `coterie` programs in variables such as `COTERIE_PROGRAM_64252871`.
-//! `.ci/full upgrade` builds and tests the last release, and `.ci/search old_upgrades` the earlier ones.
+//! The tests need the release's `coterie` program in `COTERIE_PROGRAM_64252871`. `.ci/full upgrade` builds it and runs them.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod features;
 mod integrations;
+mod old_cluster;
 mod old_package;
 mod operators;
 mod python;
@@ -26,7 +24,7 @@ use std::process::Output;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use coterie::{LocalMember, Tags, View};
+use coterie::{LocalMember, ServiceInstance, Tags, View};
 use coterie_common::net::platform::private_file;
 use coterie_common::{Address, Version};
 use coterie_local_cluster::Layout;
@@ -44,7 +42,7 @@ use crate::raft::{old_and_new_programs, snapshots_installed};
 /// can therefore catch up only from a snapshot.
 const ENTRIES_FOR_SNAPSHOT: u64 = 6_500;
 
-/// Long timeouts for loaded, unoptimized nodes, by the name of the option that all releases accept.
+/// Long timeouts for loaded, unoptimized nodes.
 const TIMEOUTS: [&str; 2] = ["--failure-timeout", "4s"];
 
 /// The token of the nodes' HTTP ports, and the option that names its file.
@@ -54,21 +52,8 @@ const HTTP_TOKEN_OPTION: &str = "--http-token=http.secret";
 /// The number of library members that change their tags without pause.
 const WRITERS: usize = 12;
 
-/// A release from which a cluster is upgraded.
-#[derive(Clone, Copy)]
-struct Release {
-    /// The name of its directory in `released`.
-    commit: &'static str,
-    /// The cluster version at which its clusters start.
-    version: Version,
-}
-
-const CA2E877: Release = Release { commit: "ca2e877", version: Version::FIRST };
-const R5F91E979: Release = Release { commit: "5f91e979", version: Version::FOURTH };
-const FCC609FA: Release = Release { commit: "fcc609fa", version: Version::FIFTH };
-const F8074E71: Release = Release { commit: "f8074e71", version: Version::SIXTH };
-const E5BB60FF: Release = Release { commit: "e5bb60ff", version: Version::SEVENTH };
-const R64252871: Release = Release { commit: "64252871", version: Version::EIGHTH };
+/// The previous release, by the name of its directory in `released`.
+const RELEASE: &str = "64252871";
 
 /// The members of a view by address, each with its incarnation and tags.
 type Members = BTreeMap<String, (u64, Tags)>;
@@ -110,12 +95,6 @@ struct Mixed {
     cluster: TestCluster,
     old: PathBuf,
     new: PathBuf,
-    /// Whether each peer advertises a service and campaigns.
-    has_services: bool,
-    /// Whether each peer owns shards and has a registered instance.
-    has_shards: bool,
-    /// Whether the release has service files, Consul's names and the history.
-    has_files: bool,
     has_leases: bool,
     runtime: Runtime,
     writers: Vec<LocalMember>,
@@ -136,20 +115,15 @@ struct Mixed {
 }
 
 impl Mixed {
-    fn start(release: Release, secure: bool) -> Self {
-        let has_services = release.version >= Version::FOURTH;
-        let has_shards = release.version >= Version::FIFTH;
+    fn start(secure: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let [old, new] = old_and_new_programs(release, directory.path());
+        let [old, new] = old_and_new_programs(directory.path());
         let check =
             format!("--health-check=db=cmd:test -e '{}'", directory.path().join(HEALTH_FILE).display());
-        let features: &[&str] = if has_services {
-            &["--service=web:80,db:5432", &check, "--health-interval=300ms", "--campaign=scheduler"]
-        } else {
-            &[]
-        };
+        let features: &[&str] =
+            &["--service=web:80,db:5432", &check, "--health-interval=300ms", "--campaign=scheduler"];
         let group = format!("--shard-group=work:{SHARDS}");
-        let records: &[&str] = if has_shards { &[&group, "--service=queue:5672,id=q,tag=blue"] } else { &[] };
+        let records: &[&str] = &[&group, "--service=queue:5672,id=q,tag=blue"];
         let leases: &[&str] = if secure { &["--lease", "5s"] } else { &[] };
         private_file(&directory.path().join("http.secret"))
             .unwrap()
@@ -173,9 +147,6 @@ impl Mixed {
             cluster,
             old,
             new,
-            has_services,
-            has_shards,
-            has_files: release.version >= Version::SIXTH,
             has_leases: secure,
             runtime,
             writers: Vec::new(),
@@ -189,13 +160,9 @@ impl Mixed {
             python: Vec::new(),
             drained: None,
         };
-        if has_shards {
-            mixed.add_agent();
-        }
+        mixed.add_agent();
         (0..WRITERS).for_each(|_| mixed.add_writer());
-        if has_services {
-            mixed.start_turns();
-        }
+        mixed.start_turns();
         mixed
     }
 
@@ -212,21 +179,20 @@ impl Mixed {
         let wanted = Arc::clone(&self.wanted);
         let written = Arc::clone(&self.written);
         let views = self.views.clone();
-        let health = self.has_services.then(|| Arc::clone(&self.health));
-        if let Some(health) = &health {
-            self.runtime.block_on(member.register(coterie::ServiceInstance::new("api", 8_080))).unwrap();
-            health.lock().unwrap().insert(member.address().to_string(), true);
-        }
+        let health = Arc::clone(&self.health);
+        let instance = |is_healthy: bool| ServiceInstance::new("api", 8_080).with_health(is_healthy.into());
+        self.runtime.block_on(member.register(instance(true))).unwrap();
+        health.lock().unwrap().insert(member.address().to_string(), true);
         self.runtime.spawn(async move {
             for round in 0..u64::MAX {
                 if written.load(Ordering::Relaxed) >= wanted.load(Ordering::Relaxed) {
                     tokio::time::sleep(common::POLL_INTERVAL).await;
-                } else if let Some(health) = health.as_ref().filter(|_| round % 2 == 1) {
+                } else if round % 2 == 1 {
                     let address = member.address().to_string();
                     let is_healthy =
                         *health.lock().unwrap().entry(address).and_modify(|it| *it = !*it).or_default();
                     // After a timeout, the member keeps sending the change.
-                    if member.set_instance_health("api", is_healthy.into()).await.is_ok() {
+                    if member.register(instance(is_healthy)).await.is_ok() {
                         written.fetch_add(1, Ordering::Relaxed);
                     }
                 } else if member.set_tags([("round", round.to_string())]).await.is_ok() {
@@ -283,14 +249,10 @@ impl Mixed {
             }
             epochs.iter().all(|epoch| epoch.is_some() && *epoch == epochs[0])
         });
-        if self.has_services {
-            self.wait_for_services_and_leader();
-            self.check_health();
-            self.check_elections();
-        }
-        if self.has_shards {
-            self.check_shards_and_instances();
-        }
+        self.wait_for_services_and_leader();
+        self.check_health();
+        self.check_elections();
+        self.check_shards_and_instances();
         if let Some(agent) = self.agent {
             self.wait_for_first_registrations(agent);
         }
@@ -368,34 +330,24 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
 }
 
-fn upgrade_from(release: Release, secure: bool) {
-    let mut mixed = Mixed::start(release, secure);
-    // If the release has the latest version, `coterie upgrade` changes nothing, and the seeds can always go back.
-    let raises_version = release.version < Version::LATEST;
-    if release.version >= Version::SEVENTH {
-        mixed.drain_as_operator();
-    }
+fn upgrade_under_load(secure: bool) {
+    let mut mixed = Mixed::start(secure);
+    mixed.drain_as_operator();
     // With leases, a loaded leader may lose its lease. Without them, nothing may end its leadership.
-    let leader = (mixed.has_services && !secure).then(|| mixed.wait_for_services_and_leader());
+    let leader = (!secure).then(|| mixed.wait_for_services_and_leader());
     let ids: Vec<_> = mixed.writers.iter().map(LocalMember::id).collect();
     let (old, new) = (mixed.old.clone(), mixed.new.clone());
-    if mixed.has_shards {
-        mixed.check_shards_and_instances();
-    }
-    if mixed.has_files {
-        mixed.add_first_python_member();
-    }
-    let history = mixed.has_files.then(|| mixed.cluster_events(0));
+    mixed.check_shards_and_instances();
+    mixed.add_first_python_member();
+    let history = mixed.cluster_events(0);
 
     // Both other seeds are old, so an old seed sends the snapshot.
     mixed.catch_up_by_snapshot(0, &new);
     mixed.add_peer(&new);
     mixed.restart_seed(1, &new);
-    if raises_version {
-        let refused = mixed.upgrade();
-        assert!(!refused.status.success(), "{refused:?}");
-        assert!(text(&refused).contains(&mixed.cluster.address(2).to_string()), "{refused:?}");
-    }
+    let refused = mixed.upgrade();
+    assert!(!refused.status.success(), "{refused:?}");
+    assert!(text(&refused).contains(&mixed.cluster.address(2).to_string()), "{refused:?}");
 
     // Both other seeds are new, so a new seed sends the snapshot.
     mixed.catch_up_by_snapshot(2, &old);
@@ -415,55 +367,37 @@ fn upgrade_from(release: Release, secure: bool) {
     mixed.restart_seed(0, &new);
     mixed.restart_seed(2, &new);
 
-    if !mixed.has_shards {
-        mixed.check_version_5_is_refused();
-    }
-
     let old_peer = mixed.cluster.peers()[0];
     let mut upgraded = None;
     wait_until("the upgrade", || upgraded.insert(mixed.upgrade()).status.success());
-    if raises_version {
-        let upgraded = text(&upgraded.unwrap());
-        assert!(upgraded.contains(&mixed.cluster.address(old_peer).to_string()), "{upgraded}");
-        let versions = [release.version, Version::LATEST].map(|version| version.to_string());
-        mixed.cluster.wait_for("the new version", 0, &[0, 1, 2], |_, event| {
-            event.event == "UPGRADED" && [event.get("from"), event.get("to")] == versions
-        });
-    }
-    // The new command changes an old peer, or says why it cannot.
+    let upgraded = text(&upgraded.unwrap());
+    assert!(upgraded.contains(&mixed.cluster.address(old_peer).to_string()), "{upgraded}");
+    let versions = [Version::OLDEST, Version::LATEST].map(|version| version.to_string());
+    mixed.cluster.wait_for("the new version", 0, &[0, 1, 2], |_, event| {
+        event.event == "UPGRADED" && [event.get("from"), event.get("to")] == versions
+    });
+    // The new command changes an old peer.
     let address = mixed.cluster.address(old_peer).to_string();
-    let if_supported = |outcome| if mixed.has_services { outcome } else { "does not support version 4" };
-    // A peer that supports `--resign` would end the leadership that must outlast the upgrade.
-    let resign = (release.version < Version::FIFTH)
-        .then_some((&["--resign"][..], "--resign needs a member of release 0.2.0"));
-    let drains = [(&[][..], if_supported("is draining")), (&["--undo"], if_supported("is not draining"))];
-    for (options, outcome) in resign.into_iter().chain(drains) {
+    // With `--resign`, the drain would end the leadership that must outlast the upgrade.
+    for (options, outcome) in [(&[][..], "is draining"), (&["--undo"], "is not draining")] {
         let drain =
             command().args(["drain", &address]).args(options).current_dir(mixed.cluster.path()).output();
         assert!(text(drain.as_ref().unwrap()).contains(outcome), "{drain:?}");
     }
     mixed.add_peer(&old);
-    if mixed.has_files {
-        mixed.add_python_member("a-late");
-    }
+    mixed.add_python_member("a-late");
     mixed.wait_for_agreement();
 
-    mixed.check_version_5_works();
-    if let Some(history) = history {
-        mixed.check_history_continues(&history, raises_version);
-    }
+    mixed.check_new_work_starts();
+    mixed.check_history_continues(&history);
 
-    if raises_version {
-        // The old program now refuses the store, and leaves it usable.
-        assert_eq!(mixed.cluster.stop(1), Some(0));
-        mixed.cluster.cluster.layout.program = old;
-        mixed.cluster.start(1);
-        wait_until("the old program to exit", || !mixed.cluster.cluster.is_alive(1));
-        assert!(mixed.cluster.stderr().contains("format"), "{}", mixed.cluster.stderr());
-        start_seed(&mut mixed.cluster, 1, &new);
-    } else {
-        mixed.restart_seed(1, &old);
-    }
+    // The old program refuses the store, and leaves it usable.
+    assert_eq!(mixed.cluster.stop(1), Some(0));
+    mixed.cluster.cluster.layout.program = old;
+    mixed.cluster.start(1);
+    wait_until("the old program to exit", || !mixed.cluster.cluster.is_alive(1));
+    assert!(mixed.cluster.stderr().contains("format"), "{}", mixed.cluster.stderr());
+    start_seed(&mut mixed.cluster, 1, &new);
     mixed.wait_for_agreement();
 
     let mark = mixed.cluster.mark();
@@ -492,73 +426,21 @@ fn upgrade_from(release: Release, secure: bool) {
     mixed.wait_for_agreement();
 
     // A campaign that waited during the upgrade takes over with a higher token.
-    if mixed.has_services {
-        let before = mixed.wait_for_services_and_leader();
-        let is_leader = |peer: &usize| before["address"] == mixed.cluster.address(*peer).to_string();
-        let leader = mixed.cluster.peers().into_iter().find(is_leader).unwrap();
-        mixed.cluster.kill(leader);
-        let after = mixed.wait_for_services_and_leader();
-        assert!(after["token"].as_u64().unwrap() > before["token"].as_u64().unwrap(), "{before} {after}");
-        mixed.check_elections();
-    }
+    let before = mixed.wait_for_services_and_leader();
+    let is_leader = |peer: &usize| before["address"] == mixed.cluster.address(*peer).to_string();
+    let leader = mixed.cluster.peers().into_iter().find(is_leader).unwrap();
+    mixed.cluster.kill(leader);
+    let after = mixed.wait_for_services_and_leader();
+    assert!(after["token"].as_u64().unwrap() > before["token"].as_u64().unwrap(), "{before} {after}");
+    mixed.check_elections();
 }
 
 #[test]
-fn insecure_cluster_of_ca2e877_upgrades_without_removals() {
-    upgrade_from(CA2E877, false);
+fn insecure_cluster_upgrades_without_removals() {
+    upgrade_under_load(false);
 }
 
 #[test]
-fn secure_cluster_with_leases_of_ca2e877_upgrades_without_removals() {
-    upgrade_from(CA2E877, true);
-}
-
-#[test]
-fn insecure_cluster_of_5f91e979_upgrades_without_removals() {
-    upgrade_from(R5F91E979, false);
-}
-
-#[test]
-fn secure_cluster_with_leases_of_5f91e979_upgrades_without_removals() {
-    upgrade_from(R5F91E979, true);
-}
-
-#[test]
-fn insecure_cluster_of_fcc609fa_upgrades_without_removals() {
-    upgrade_from(FCC609FA, false);
-}
-
-#[test]
-fn secure_cluster_with_leases_of_fcc609fa_upgrades_without_removals() {
-    upgrade_from(FCC609FA, true);
-}
-
-#[test]
-fn insecure_cluster_of_f8074e71_upgrades_without_removals() {
-    upgrade_from(F8074E71, false);
-}
-
-#[test]
-fn secure_cluster_with_leases_of_f8074e71_upgrades_without_removals() {
-    upgrade_from(F8074E71, true);
-}
-
-#[test]
-fn insecure_cluster_of_e5bb60ff_upgrades_without_removals() {
-    upgrade_from(E5BB60FF, false);
-}
-
-#[test]
-fn secure_cluster_with_leases_of_e5bb60ff_upgrades_without_removals() {
-    upgrade_from(E5BB60FF, true);
-}
-
-#[test]
-fn insecure_cluster_of_64252871_upgrades_without_removals() {
-    upgrade_from(R64252871, false);
-}
-
-#[test]
-fn secure_cluster_with_leases_of_64252871_upgrades_without_removals() {
-    upgrade_from(R64252871, true);
+fn secure_cluster_with_leases_upgrades_without_removals() {
+    upgrade_under_load(true);
 }

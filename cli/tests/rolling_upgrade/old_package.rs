@@ -12,7 +12,7 @@ use coterie_local_cluster::{Layout, NodeProcess};
 use crate::common::{ClusterLogs, TestCluster, unique_ip, wait_until};
 use crate::python::{CLIENT, ROOT};
 use crate::raft::old_and_new_programs;
-use crate::{R64252871, node_args, start_seed, text};
+use crate::{RELEASE, node_args, start_seed, text};
 
 const REMEDY: &str = "install the Python package of 0.6.0 or later";
 
@@ -92,7 +92,7 @@ impl Upgrade {
     /// Starts three old seeds and both candidates. The cluster is secure if it has a `lease`.
     fn start(lease: Option<&str>) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let [old_program, new_program] = old_and_new_programs(R64252871, directory.path());
+        let [old_program, new_program] = old_and_new_programs(directory.path());
         let layout = Layout {
             ip: unique_ip(),
             seed_args: node_args(&lease.map_or_default(|lease| vec!["--lease", lease])),
@@ -111,7 +111,7 @@ impl Upgrade {
         }
         let old_package = cluster.path().join("python");
         fs::create_dir(&old_package).unwrap();
-        let archive = format!("{ROOT}/testing/released/{}/python-client.tar.gz", R64252871.commit);
+        let archive = format!("{ROOT}/testing/released/{RELEASE}/python-client.tar.gz");
         assert!(
             Command::new("tar")
                 .args(["-xzf", &archive])

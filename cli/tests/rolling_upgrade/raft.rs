@@ -1,4 +1,4 @@
-//! Elections and leadership transfers between released and new seeds. Those of fcc609fa use another release of openraft.
+//! Elections and leadership transfers between released and new seeds.
 //!
 //! The event log does not show how a seed became the leader or caught up, so these checks read openraft's diagnostics.
 
@@ -10,14 +10,14 @@ use coterie_local_cluster::Layout;
 use coterie_local_cluster::directory::stderr_path;
 
 use crate::common::{ClusterLogs, TestCluster, program, unique_ip, wait_until};
-use crate::{E5BB60FF, F8074E71, FCC609FA, R64252871, Release, node_args, start_seed};
+use crate::{RELEASE, node_args, start_seed};
 
 /// The modules of openraft that log votes, transfers and installed snapshots.
 const LOG_FILTER: &str = "warn,openraft=off,openraft::engine::engine_impl=info,openraft::core=info";
 
-/// Writes scripts into `directory` that run the program of `release` and the new one with `LOG_FILTER`.
-pub(crate) fn old_and_new_programs(release: Release, directory: &Path) -> [PathBuf; 2] {
-    let variable = format!("COTERIE_PROGRAM_{}", release.commit.to_uppercase());
+/// Writes scripts into `directory` that run the program of the release and the new one with `LOG_FILTER`.
+pub(crate) fn old_and_new_programs(directory: &Path) -> [PathBuf; 2] {
+    let variable = format!("COTERIE_PROGRAM_{}", RELEASE.to_uppercase());
     let old = std::env::var_os(&variable).unwrap_or_else(|| panic!("{variable} is not set"));
     [("old", PathBuf::from(old)), ("new", program())].map(|(name, program)| {
         let script = directory.join(name);
@@ -29,7 +29,7 @@ pub(crate) fn old_and_new_programs(release: Release, directory: &Path) -> [PathB
 }
 
 /// Returns what `seed` has written to stderr in all its runs.
-fn diagnostics(cluster: &TestCluster, seed: usize) -> String {
+pub(crate) fn diagnostics(cluster: &TestCluster, seed: usize) -> String {
     fs::read_to_string(stderr_path(&cluster.cluster.nodes[seed].record)).unwrap()
 }
 
@@ -91,9 +91,9 @@ impl Change<'_> {
 
 /// Calls `replace_leader` to pass leadership from an old seed to a new one, and again to pass it back. It must leave
 /// the leader stopped.
-fn in_both_directions(release: Release, replace_leader: impl Fn(&mut TestCluster, Change<'_>)) {
+fn in_both_directions(replace_leader: impl Fn(&mut TestCluster, Change<'_>)) {
     let directory = tempfile::tempdir().unwrap();
-    let [old, new] = old_and_new_programs(release, directory.path());
+    let [old, new] = old_and_new_programs(directory.path());
     let layout = Layout {
         ip: unique_ip(),
         seed_args: node_args(&[]),
@@ -114,8 +114,9 @@ fn in_both_directions(release: Release, replace_leader: impl Fn(&mut TestCluster
 }
 
 /// Only the successor runs the other release, so its vote and its first join cross releases.
-fn elect_each_other(release: Release) {
-    in_both_directions(release, |cluster, change| {
+#[test]
+fn old_and_new_seeds_elect_each_other() {
+    in_both_directions(|cluster, change| {
         let ([successor, voter], [from, to]) = (change.followers, change.programs);
         change.restart_followers(cluster, [to, from]);
         // The voter misses a join, so only the successor can win.
@@ -128,8 +129,9 @@ fn elect_each_other(release: Release) {
 }
 
 /// The leader chooses its successor by measured round trips, so both followers run the other release.
-fn transfer_leadership_to_each_other(release: Release) {
-    in_both_directions(release, |cluster, change| {
+#[test]
+fn old_and_new_seeds_transfer_leadership_to_each_other() {
+    in_both_directions(|cluster, change| {
         change.restart_followers(cluster, [change.programs[1]; 2]);
         assert_eq!(cluster.stop(change.leader), Some(0));
         let (successor, term) = change.wait_for_successor(cluster);
@@ -140,44 +142,4 @@ fn transfer_leadership_to_each_other(release: Release) {
         assert!(log.contains(&format!("Transfer Leader from: <T{}-", change.term)), "{log}");
         assert!(!log.contains("ignore transfer Leader"), "{log}");
     });
-}
-
-#[test]
-fn seeds_of_fcc609fa_and_new_seeds_elect_each_other() {
-    elect_each_other(FCC609FA);
-}
-
-#[test]
-fn seeds_of_fcc609fa_and_new_seeds_transfer_leadership_to_each_other() {
-    transfer_leadership_to_each_other(FCC609FA);
-}
-
-#[test]
-fn seeds_of_f8074e71_and_new_seeds_elect_each_other() {
-    elect_each_other(F8074E71);
-}
-
-#[test]
-fn seeds_of_f8074e71_and_new_seeds_transfer_leadership_to_each_other() {
-    transfer_leadership_to_each_other(F8074E71);
-}
-
-#[test]
-fn seeds_of_e5bb60ff_and_new_seeds_elect_each_other() {
-    elect_each_other(E5BB60FF);
-}
-
-#[test]
-fn seeds_of_e5bb60ff_and_new_seeds_transfer_leadership_to_each_other() {
-    transfer_leadership_to_each_other(E5BB60FF);
-}
-
-#[test]
-fn seeds_of_64252871_and_new_seeds_elect_each_other() {
-    elect_each_other(R64252871);
-}
-
-#[test]
-fn seeds_of_64252871_and_new_seeds_transfer_leadership_to_each_other() {
-    transfer_leadership_to_each_other(R64252871);
 }
