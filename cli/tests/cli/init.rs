@@ -161,12 +161,13 @@ fn settings_of_the_bundles_give_the_recommended_set_up() {
 
     let with_keys =
         |line: &str| run_at(home, &format!("{line} --key-file cluster/keys/seed_{{ip}}_{{port}}.key"));
-    let upgrade = "upgrade --large-views";
+    let removal = "seed-remove 127.0.0.1:1";
     assert!(
-        text(&run_at(home, upgrade)).contains("needs the key"),
+        text(&run_at(home, removal)).contains("needs the key"),
         "the copies of the keys must stay unused"
     );
-    assert!(with_keys(upgrade).status.success() && with_keys("revoke --name alice").status.success());
+    assert!(text(&with_keys(removal)).contains("is not a seed of"));
+    assert!(with_keys("revoke --name alice").status.success());
     assert!(with_keys("drain web-1 --undo").status.success(), "a revoked default token does not block a key");
 }
 

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use coterie_common::wire::codec::encode;
 use coterie_common::wire::message::SessionMessage;
-use coterie_common::{Address, Message, Wire};
+use coterie_common::{Address, Message, Version, Wire};
 
 use super::output::{stderr, stdout};
 use crate::common::{ClusterLogs, TestCluster, run, unique_ip};
@@ -29,8 +29,11 @@ fn send_skips_messages_before_the_result() {
     let peer = Address::new(seed.ip(), 6001);
     let answering = std::thread::spawn(move || {
         let (mut session, _) = listener.accept().unwrap();
-        for message in [SessionMessage::Leads(true), SessionMessage::BroadcastResult(Ok(peer))] {
-            session.write_all(&encode(&Message::Session(message), Wire::Native, seed)).unwrap();
+        let pong = Message::Pong { nonce: 1, address: seed, run_id: None, incarnation: None, ready: true };
+        let answers = [SessionMessage::Leads(true), SessionMessage::BroadcastResult(Ok(peer))];
+        let messages = [Message::Session(SessionMessage::ClusterVersion(Version::LATEST)), pong];
+        for message in messages.into_iter().chain(answers.map(Message::Session)) {
+            session.write_all(&encode(&message, Wire::Native, seed)).unwrap();
         }
         // Closing the session with unread data would reset it.
         session

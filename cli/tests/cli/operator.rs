@@ -1,10 +1,14 @@
 //! Operator commands against a running cluster.
 
-use std::io::{BufRead, BufReader, Lines};
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::net::TcpListener;
 use std::process::{Child, ChildStderr, ChildStdout, Stdio};
 
+use coterie_common::wire::codec::encode;
+use coterie_common::{Address, Message, Wire};
+
 use super::output::{stderr, stdout};
-use crate::common::{ClusterLogs, TestCluster, command, run, wait_until};
+use crate::common::{ClusterLogs, TestCluster, command, run, unique_ip, wait_until};
 
 /// Spawns `coterie watch` with `args`. Returns the process, its stdout lines and its stderr lines.
 fn spawn_watch(args: &[&str]) -> (Child, Lines<BufReader<ChildStdout>>, Lines<BufReader<ChildStderr>>) {
@@ -145,7 +149,7 @@ fn watch_fails_over_from_stalled_seed() {
     assert!(printed.any(|line| line.unwrap().ends_with(&expected)), "`watch` must continue at another seed");
     watch.kill().unwrap();
     watch.wait().unwrap();
-    // A command for the stalled seed alone times out. For a change, the error warns that it may still take effect.
+    // A command for the stalled seed alone times out. A change is not sent to it.
     let run_failing = |args: &[&str]| {
         let output = run(&[args, &["--seed", &stalled]].concat());
         assert_eq!(output.status.code(), Some(1), "{args:?}: {}", stdout(&output));
@@ -155,15 +159,27 @@ fn watch_fails_over_from_stalled_seed() {
         run_failing(&["watch", "--for", "1s"]),
         format!("coterie: {stalled}: did not send the member list in time\n")
     );
-    let added = run_failing(&["seed-add", "127.0.0.1:9"]);
-    let waits = format!("{stalled} has not answered yet; it waits up to 10 s for a leader with a quorum\n");
-    assert_eq!(
-        added,
-        format!(
-            "{waits}coterie: {stalled}: no answer; the change may still take effect, so check `coterie status`\n"
-        )
-    );
+    assert_eq!(run_failing(&["seed-add", "127.0.0.1:9"]), format!("coterie: {stalled}: no answer\n"));
     cluster.resume(seeds[0]);
+}
+
+/// The seed answers the first ping, and then stalls.
+#[test]
+fn unanswered_change_may_still_take_effect() {
+    let listener = TcpListener::bind((unique_ip(), 0)).unwrap();
+    let seed = Address::from(listener.local_addr().unwrap());
+    let stalling = std::thread::spawn(move || {
+        let (mut session, _) = listener.accept().unwrap();
+        let pong = Message::Pong { nonce: 1, address: seed, run_id: None, incarnation: None, ready: false };
+        session.write_all(&encode(&pong, Wire::Native, seed)).unwrap();
+        session
+    });
+    let output = run(&["seed-add", "127.0.0.1:9", "--seed", &seed.to_string()]);
+    let waits = format!("{seed} has not answered yet; it waits up to 10 s for a leader with a quorum");
+    let error =
+        format!("coterie: {seed}: no answer; the change may still take effect, so check `coterie status`");
+    assert_eq!((output.status.code(), stderr(&output)), (Some(1), format!("{waits}\n{error}\n")));
+    stalling.join().unwrap();
 }
 
 /// `watch` must also handle Ctrl-C between two connection attempts.

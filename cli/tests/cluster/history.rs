@@ -166,8 +166,8 @@ fn members_claim_why_their_work_and_instances_have_ended() {
 }
 
 #[test]
-fn history_and_reasons_start_with_the_upgrade() {
-    let mut cluster = TestCluster::form_seeds(1, "--max-cluster-version 5");
+fn services_show_why_a_check_fails() {
+    let mut cluster = TestCluster::form_with_long_timeouts(1, 0, &[]);
     let backend = Backend::start(cluster.ip, 500);
     let check = format!("--health-check=web=http://{}/up", backend.address);
     let (peer, _) = start_peer(&mut cluster, &["--service=web:80", &check]);
@@ -175,17 +175,6 @@ fn history_and_reasons_start_with_the_upgrade() {
     let registration = r#"{"service": "api", "checks": [{"ttl": "1h"}]}"#;
     assert_eq!(http_request(http, "PUT /v1/registrations/api HTTP/1.1", registration).0, 204);
     wait_for_line(&cluster, "services", &["2 instances"]);
-    expect(&cluster, &["explain", "--cluster"], 1, "run `coterie upgrade`");
-    cluster.restart_seed(&[]);
-    assert!(became_true(|| get(http, "/v1/history").0 == 409));
-    assert!(!run(&cluster, "services").1.contains("reason="));
-    wait_for_line(
-        &cluster,
-        "status --format seed-list",
-        &[&format!("{},{}", cluster.ip, cluster.address(0).port())],
-    );
-    wait_for_line(&cluster, "upgrade", &["version 8"]);
-    wait_for_line(&cluster, "explain --cluster", &["the cluster version rose to 8"]);
     wait_for_line(&cluster, "services", &["web", "reason=\"http check: status 500\""]);
     wait_for_line(&cluster, "services", &["api", "reason=\"api:1: no result yet\""]);
 }

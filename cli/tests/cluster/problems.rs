@@ -229,18 +229,8 @@ fn lost_zone_of_two_members_is_named() {
 }
 
 #[test]
-fn older_seed_still_yields_the_outages_of_the_work() {
-    let mut cluster = form(1, 2, "--max-cluster-version=6", &["--service=web:80"]);
-    wait_until_clear(&cluster, 1);
-    coterie(&cluster, &["drain", "--host", &cluster.ip.to_string()]);
-    assert!(wait_for(&cluster, 1, "service_unavailable", "0 of 2")["since"].is_null());
-    cluster.kill(0);
-    wait_for(&cluster, 1, "no_seed", "refused the connection");
-}
-
-#[test]
-fn restarted_older_seed_hides_no_outage() {
-    let mut cluster = form(3, 1, "--max-cluster-version=6", &["--service=db:80"]);
+fn restarted_seed_hides_no_outage() {
+    let mut cluster = form(3, 1, "", &["--service=db:80"]);
     wait_until("the service", || coterie(&cluster, &["services"]).1.contains("db"));
     cluster.kill(3);
     (0..3).for_each(|seed| drop(wait_for(&cluster, seed, "service_unavailable", "db")));

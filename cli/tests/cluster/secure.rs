@@ -11,7 +11,7 @@ use coterie_common::net::probe::read_message;
 use coterie_common::net::{Authenticator, Identity};
 use coterie_common::wire::codec::encode;
 use coterie_common::wire::message::{Joiner, SessionMessage};
-use coterie_common::{Address, Epoch, MemberId, Message, Role, RunId, SecretKey, Wire};
+use coterie_common::{Address, Build, Epoch, MemberId, Message, Role, RunId, SecretKey, Version, Wire};
 use tokio::io::AsyncWriteExt;
 
 use coterie_local_cluster::LogEvent;
@@ -172,13 +172,21 @@ impl NonMember {
             Message::Session(SessionMessage::Cluster(cluster)) => cluster,
             _ => None,
         };
-        let cluster = self.request(seed, &[Message::Session(SessionMessage::Cluster(None))], named).unwrap();
-        let cluster = SessionMessage::Cluster(Some(cluster));
+        let greeting = |cluster| {
+            [
+                Message::Versions(Build::own(Version::LATEST)),
+                Message::Session(SessionMessage::Cluster(cluster)),
+            ]
+        };
+        let cluster = self.request(seed, &greeting(None), named).unwrap();
         let member = MemberId { address: member, incarnation };
         let open = SessionMessage::Open { member, run_id, epoch: Epoch(0) };
         let register = SessionMessage::Register(Joiner::new(member.address, run_id));
         let is_accepted = |message| {
-            self.accepts_messages(seed, &[&cluster, &message].map(|it| Message::Session(it.clone())))
+            self.accepts_messages(
+                seed,
+                &[&greeting(Some(cluster))[..], &[Message::Session(message)]].concat(),
+            )
         };
         [is_accepted(open), is_accepted(register)]
     }

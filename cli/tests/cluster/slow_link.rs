@@ -48,16 +48,14 @@ async fn relay(client: TcpStream, seed: SocketAddr, total: Arc<AtomicUsize>) -> 
 }
 
 #[test]
-fn view_is_compressed_from_version_7() {
-    for (version, is_compressed) in [(7, true), (6, false)] {
-        let mut cluster = TestCluster::form_seeds(1, &format!("--http 0 --max-cluster-version {version}"));
-        cluster.cluster.layout.peer_args.push(format!("--tag=a={}", "x".repeat(TAG_BYTES)));
-        cluster.add_peer();
-        let metrics = get(http_address(&cluster, 0), "/metrics").2;
-        let sent = metrics.lines().find_map(|it| it.strip_prefix("coterie_session_bytes_sent_total "));
-        let bytes: usize = sent.unwrap().parse().unwrap();
-        assert_eq!(bytes < TAG_BYTES, is_compressed, "{bytes} bytes at version {version}");
-    }
+fn view_is_compressed() {
+    let mut cluster = TestCluster::form_seeds(1, "--http 0");
+    cluster.cluster.layout.peer_args.push(format!("--tag=a={}", "x".repeat(TAG_BYTES)));
+    cluster.add_peer();
+    let metrics = get(http_address(&cluster, 0), "/metrics").2;
+    let sent = metrics.lines().find_map(|it| it.strip_prefix("coterie_session_bytes_sent_total "));
+    let bytes: usize = sent.unwrap().parse().unwrap();
+    assert!(bytes < TAG_BYTES, "{bytes} bytes");
 }
 
 /// Each download takes at least 6 s, which exceeds the timeouts of a session and of an answer.

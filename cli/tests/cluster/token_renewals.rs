@@ -107,25 +107,6 @@ fn invalid_token_is_reported_and_locks_no_member_out() {
 }
 
 #[test]
-fn older_cluster_records_the_token_after_its_upgrade() {
-    let mut cluster = TestCluster::form_secure_with(1, 0, &["--max-cluster-version", "5"]);
-    cluster.cluster.layout.peer_args = ["--messages", "0"].map(str::to_owned).into();
-    let peer = cluster.add_peer();
-    renew(&cluster, tomorrow());
-    wait_for_warning(&cluster, "token renewals need cluster version 6, which the seeds do not support");
-    rotate_key(&mut cluster);
-    remove_and_rejoin(&mut cluster, peer);
-    wait_for_warning(&cluster, FALLBACK);
-
-    cluster.restart_seed(&[]);
-    wait_for_warning(&cluster, "in the token file: the token was not signed");
-    let new = renew(&cluster, tomorrow());
-    wait_for_warning(&cluster, "token renewals need cluster version 6, but the cluster is at version 5");
-    expect(&cluster, &["upgrade"], 0, "from version 5");
-    wait_for_renewal(&mut cluster, &new, &[0, peer]);
-}
-
-#[test]
 fn revoked_member_stays_out_despite_its_renewed_token() {
     let mut cluster = TestCluster::form_secure(1, 2);
     let new = renew(&cluster, tomorrow());

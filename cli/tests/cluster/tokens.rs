@@ -67,28 +67,6 @@ fn reusable_token_outlives_the_revocation_of_one_member() {
 }
 
 #[test]
-fn older_cluster_asks_for_an_upgrade() {
-    let mut cluster = TestCluster::form_secure_with(1, 0, &["--max-cluster-version", "3"]);
-    cluster.cluster.layout.peer_args = ["--messages", "0"].map(str::to_owned).into();
-    let member = cluster.add_peer();
-    let address = cluster.address(member).to_string();
-    let revoke = ["revoke", "--keep-token", &address];
-    expect(&cluster, &revoke, 1, "install a newer release on the seeds and run `coterie upgrade`");
-    cluster.stop(0);
-    cluster.cluster.layout.seed_args.clear();
-    cluster.start(0);
-    let too_low = "needs cluster version 4, but the cluster is at version 3; run `coterie upgrade`";
-    wait_until("the rejection", || coterie(&cluster, &revoke).1.contains(too_low));
-    fs::write(token_file(&cluster), new_token(&cluster, &["--reusable"])).unwrap();
-    let joiner = cluster.cluster.add(Role::Peer).unwrap();
-    expect_rejection(&mut cluster, joiner, too_low);
-
-    expect(&cluster, &["upgrade"], 0, "from version 3");
-    cluster.start(joiner);
-    cluster.wait_for_all("JOINED", &[joiner]);
-}
-
-#[test]
 fn running_peer_keeps_its_token_until_the_file_has_a_new_one() {
     let mut cluster = TestCluster::form_secure(1, 1);
     let (peer, address) = (1, cluster.address(1));

@@ -7,7 +7,7 @@ use coterie_local_cluster::directory::seed_list_path;
 use tokio::task::JoinHandle;
 
 use crate::common::backup::{lose_seeds, restore, save};
-use crate::common::{ClusterLogs, DEADLINE, TestCluster, wait_for_success};
+use crate::common::{ClusterLogs, DEADLINE, TestCluster};
 
 const JOBS: &str = "jobs";
 
@@ -104,27 +104,6 @@ async fn forced_recovery_ends_campaigns_and_tokens_rise() {
     assert_eq!(first.id(), Some(leadership.id()), "the member stays, and only its campaign ends");
     next.resign().await.unwrap();
     assert!(lead(&first).await.is_leader());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn campaign_in_an_older_cluster_asks_for_an_upgrade() {
-    for version in ["1", "2"] {
-        let mut cluster = form(1, &["--max-cluster-version", version]);
-        let member = join(&cluster).await;
-        let rejection = async || match with_deadline(member.election(JOBS).campaign()).await {
-            Err(Error::NeedsUpgrade(text)) if text.contains("`coterie upgrade`") => text,
-            other => panic!("version {version}: {other:?}"),
-        };
-        assert!(rejection().await.contains("install a newer release"));
-        // The seed now supports elections, but the cluster version is still too low.
-        cluster.stop(0);
-        cluster.cluster.layout.seed_args.clear();
-        cluster.start(0);
-        with_deadline(member.set_tags([("seed", "restarted")])).await.unwrap();
-        assert!(rejection().await.contains(&format!("the cluster is at version {version}")));
-        wait_for_success(&["upgrade", "--seed", &cluster.address(0).to_string()]);
-        assert!(lead(&member).await.is_leader());
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -49,8 +49,6 @@ pub(super) fn messages(fixture: &mut Fixture, name: &str) {
 }
 
 /// Checks that `change`, a command with `{}` for the member, says why it cannot change a JSON member.
-///
-/// Unlike ca2e877, the older member can decode the request. The rolling upgrade test covers that release.
 fn assert_json_members_refuse(fixture: &Fixture, change: &str) {
     for member in fixture.members.iter().filter(|member| member.protocol == Protocol::Json) {
         fixture.assert_fails(&change.replace("{}", &member.address.to_string()), "uses the JSON protocol");

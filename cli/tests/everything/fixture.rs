@@ -1,12 +1,12 @@
 //! The cluster with all features on, and the state that its nodes must report.
 //!
-//! The cluster is secure and has three seeds that grant leases. One seed holds it at version 4 until the first case.
+//! The cluster is secure and has three seeds that grant leases. One seed holds it at version 8 until the first case.
 //!
 //! | Member | What it is |
 //! |---|---|
-//! | `web` | A peer with a service. It leads `scheduler`, which it took over from `dead`. After the upgrade it owns the shards of `jobs`. |
+//! | `web` | A peer with a service. It leads `scheduler`, which it took over from `dead`. It owns the shards of `jobs`. |
 //! | `drained` | A peer with the same service and shard group, in maintenance mode. |
-//! | `older` | A member that supports only version 1. |
+//! | `older` | A member that supports only version 8. |
 //! | `dead` | A peer with another service. It was killed. |
 
 use std::fmt::Debug;
@@ -24,14 +24,16 @@ use serde_json::{Value, json};
 
 use super::older_member::OlderMember;
 use crate::common::http::{get, http_address, http_request};
-use crate::common::{ClusterLogs, LONG_TIMEOUTS, TestCluster, became_true, command, program, unique_ip};
+use crate::common::{
+    ClusterLogs, LONG_TIMEOUTS, OLDEST_VERSION, TestCluster, became_true, command, program, unique_ip,
+};
 
 /// The indexes of the seeds and of the two running peers.
 pub(super) const SEEDS: [usize; 3] = [0, 1, 2];
 pub(super) const WEB: usize = 4;
 pub(super) const DRAINED: usize = 5;
 
-/// The seed that supports only version 4 at first.
+/// The seed that supports only version 8 at first.
 pub(super) const HELD_BACK: usize = 2;
 
 pub(super) const LEASE: &str = "3s";
@@ -43,7 +45,7 @@ pub(super) const HTTP_TOKEN: &str = "secret";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Latest,
-    FirstVersion,
+    Oldest,
     #[allow(dead_code, reason = "only the program with Python members uses it")]
     Json,
 }
@@ -66,8 +68,6 @@ pub(crate) struct Expected {
     pub(crate) name: Option<&'static str>,
     /// The port of its service `web`.
     pub(crate) web_port: Option<u16>,
-    /// The port of the instance of `web` that it registers once the upgrade allows that.
-    pub(crate) registered_port: Option<u16>,
     pub(crate) is_draining: bool,
     /// The election in which it is the only candidate.
     pub(crate) leads: Option<&'static str>,
@@ -110,14 +110,14 @@ impl Expected {
     pub(super) fn build_json(&self) -> Value {
         match self.protocol {
             Protocol::Latest => latest_build(),
-            Protocol::FirstVersion => json!({"kind": "unstated", "max_version": 1}),
+            Protocol::Oldest => json!({"kind": "stated", "max_version": Version::OLDEST.0}),
             Protocol::Json => json!({"kind": "json"}),
         }
     }
 }
 
 pub(super) fn latest_build() -> Value {
-    json!({"kind": "stated", "release": RELEASE, "min_version": 1, "max_version": Version::LATEST.0})
+    json!({"kind": "stated", "release": RELEASE, "min_version": Version::OLDEST.0, "max_version": Version::LATEST.0})
 }
 
 /// Returns whether `found` equals `expected`, apart from further keys in objects that are not empty.
@@ -167,8 +167,7 @@ impl Fixture {
         };
         let mut cluster = TestCluster::from_layout(tempfile::tempdir().unwrap(), layout);
         std::fs::write(cluster.path().join("http.token"), HTTP_TOKEN).unwrap();
-        cluster.cluster.layout.seed_args =
-            node_options(&cluster, &["--lease", LEASE, "--max-cluster-version", "4"]);
+        cluster.cluster.layout.seed_args = node_options(&cluster, &["--lease", LEASE, OLDEST_VERSION]);
         cluster.start(HELD_BACK);
         cluster.cluster.layout.seed_args = node_options(&cluster, &["--lease", LEASE]);
         cluster.start_all();
@@ -192,7 +191,7 @@ impl Fixture {
         fixture.expect(Expected { web_port: Some(8_001), leads: Some("scheduler"), ..web });
         fixture.expect(Expected { web_port: Some(8_002), is_draining: true, ..drained });
 
-        let older = fixture.new_member(Protocol::FirstVersion, Some("older"));
+        let older = fixture.new_member(Protocol::Oldest, Some("older"));
         let tags = [("name".to_owned(), "older".to_owned())].into();
         let timeout = humantime::parse_duration(LONG_TIMEOUTS[1]).unwrap();
         fixture.older =
@@ -215,7 +214,6 @@ impl Fixture {
             protocol,
             name,
             web_port: None,
-            registered_port: None,
             is_draining: false,
             leads: None,
             log,
@@ -413,7 +411,6 @@ pub(super) fn start_peer(
         protocol: Protocol::Latest,
         name: Some(name),
         web_port: None,
-        registered_port: None,
         is_draining: false,
         leads: None,
         log: record.log,

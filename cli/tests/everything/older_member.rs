@@ -1,4 +1,4 @@
-//! A member in this process that supports only version 1 and states no versions, as ca2e877 does.
+//! A member in this process that supports only the version of the previous release.
 
 use std::path::Path;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl OlderMember {
             },
             console: false,
             core: Config {
-                max_version: Version::FIRST,
+                max_version: Version::OLDEST,
                 tags,
                 token: Some(read_token(&directory.join("join.token")).unwrap()),
                 patience: Timeouts::new(timeout),

@@ -43,7 +43,7 @@ fn with_head(head: &str, rows: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 fn latest_versions() -> String {
-    format!("versions=1-{} release={RELEASE}", Version::LATEST)
+    format!("versions={}-{} release={RELEASE}", Version::OLDEST, Version::LATEST)
 }
 
 pub(super) fn check_seeds(fixture: &mut Fixture, name: &str) {
@@ -64,7 +64,7 @@ pub(super) fn members_table(fixture: &mut Fixture, name: &str) {
         let Expected { address, incarnation, .. } = member;
         let versions = match member.protocol {
             Protocol::Latest => latest_versions(),
-            Protocol::FirstVersion => "versions=1 release=unstated".to_owned(),
+            Protocol::Oldest => format!("versions={} release={RELEASE}", Version::OLDEST),
             Protocol::Json => "versions=json release=json".to_owned(),
         };
         let draining = if member.is_draining { " draining" } else { "" };
@@ -166,7 +166,7 @@ pub(super) fn status_seed_list(fixture: &mut Fixture, name: &str) {
     assert_eq!(parse(&fixture.stdout(name)), parse(&file));
 }
 
-/// The history starts with the upgrade, which lets `web` take the shards.
+/// Returns the first event of the last shard, which `web` got as the first candidate.
 fn shard_history(fixture: &mut Fixture) -> Value {
     let owner = json!({"address": fixture.member("web").address.to_string()});
     json!({"gaps": [], "events": [{"kind": "shards_granted", "shards": [3], "member": owner}]})
@@ -244,7 +244,6 @@ pub(super) fn rtt(fixture: &mut Fixture, name: &str) {
     }
 }
 
-/// The members joined before the upgrade, so the seeds know only the ID of their token.
 pub(super) fn tokens_text(fixture: &mut Fixture, name: &str) {
     let text = fixture.stdout(name);
     // The read-only token may be listed first.

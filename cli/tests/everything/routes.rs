@@ -184,7 +184,7 @@ pub(super) fn overlay(fixture: &mut Fixture, name: &str) {
 }
 
 pub(super) fn agreement(fixture: &mut Fixture, name: &str) {
-    let without_digest = fixture.members.iter().filter(|member| member.protocol != Protocol::Latest);
+    let without_digest = fixture.members.iter().filter(|member| member.protocol == Protocol::Json);
     let unverified: Value = without_digest.map(|member| member.address.to_string()).collect();
     let nodes = fixture.seeds.len() + fixture.members.len();
     fixture.wait_for_json(

@@ -3,7 +3,7 @@
 use coterie_common::{Role, Version};
 use serde_json::json;
 
-use super::fixture::{Fixture, HELD_BACK, LEASE, wait_for_admission};
+use super::fixture::{Fixture, HELD_BACK, LEASE, RELEASE, wait_for_admission};
 use crate::common::{ClusterLogs, LONG_TIMEOUTS, wait_until};
 
 /// The index of the seed that `add` starts.
@@ -41,14 +41,10 @@ pub(super) fn upgrade(fixture: &mut Fixture, name: &str) {
     assert!(text.contains(&format!("version {}", Version::LATEST)), "{text}");
     fixture.wait_for_json("GET /v1/versions", &json!({"cluster_version": Version::LATEST.0}));
     let older = format!(
-        "(they keep working): 1\n  {} versions=1 release=unstated\n",
+        "(they keep working): 1\n  {} versions=8 release={RELEASE}\n",
         fixture.member("older").address
     );
     fixture.wait_for(&older, || fixture.stdout(name), |text| text.ends_with(&older));
-    fixture
-        .members
-        .iter_mut()
-        .for_each(|member| member.web_port = member.web_port.or(member.registered_port));
 }
 
 pub(super) fn add(fixture: &mut Fixture, name: &str) {

@@ -155,12 +155,9 @@ fn commands_work_while_elections_are_held() {
 
 #[test]
 fn bad_election_requests_name_their_cause() {
-    let (cluster, nodes) = observers(&["--max-cluster-version", "2"]);
-    let upgrade = "need cluster version 3, but the cluster is at version 2; run `coterie upgrade`";
+    let (cluster, nodes) = observers(&[]);
     for at in nodes {
         for (path, status, detail) in [
-            ("/v1/elections", 409, upgrade),
-            ("/v1/elections/jobs?token=0&wait=60s", 409, upgrade),
             ("/v1/elections/a%20b", 400, "invalid election name"),
             (&format!("/v1/elections/{}", "a".repeat(64)), 400, "use 1 to 63 ASCII letters"),
             ("/v1/elections/%ff", 400, "UTF-8"),
@@ -173,10 +170,8 @@ fn bad_election_requests_name_their_cause() {
             assert!(head.contains("application/problem+json"), "{path}: {head}");
         }
     }
-    for (name, code, detail) in [("jobs", 1, upgrade), ("a/b", 2, "invalid election name")] {
-        let (found, printed) = coterie(&cluster, &["elections", name]);
-        assert!(found == code && printed.contains(detail), "{name}: {found} {printed}");
-    }
+    let (code, printed) = coterie(&cluster, &["elections", "a/b"]);
+    assert!(code == 2 && printed.contains("invalid election name"), "{code} {printed}");
 }
 
 #[test]

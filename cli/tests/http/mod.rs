@@ -37,7 +37,7 @@ fn every_node_serves_members_and_readiness() {
         let (status, head, _) = get(at, &format!("/v1/view?epoch={epoch}&wait=10ms"));
         let tag = head.lines().find_map(|line| line.strip_prefix("etag: ")).unwrap();
         assert!(status == 304 && tag.starts_with(&format!("\"{epoch}-")), "{head}");
-        // Older nodes sent the bare epoch as the ETag. It must not match, because it may come from another cluster.
+        // A bare epoch must not match, because it may come from another cluster.
         for (known, status) in [(tag, 304), (&format!("W/{tag}"), 304), (&format!("\"{epoch}\""), 200)] {
             let response = http_request(at, &format!("GET /v1/view HTTP/1.1\r\nIf-None-Match: {known}"), "");
             assert_eq!(response.0, status, "{known}");

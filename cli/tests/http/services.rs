@@ -159,22 +159,14 @@ fn events_and_hook_input_carry_services() {
 }
 
 #[test]
-fn services_are_unavailable_without_a_view_or_an_upgrade() {
-    let seed_options = ["--http", "0", "--max-cluster-version", "3"];
-    let mut cluster = TestCluster::prepare(1, 1, &seed_options, &["--http", "0"]);
+fn services_are_unavailable_without_a_view() {
+    let mut cluster = TestCluster::prepare(1, 1, &["--http", "0"], &["--http", "0"]);
     let paths = ["/v1/services", "/v1/services/web", "/v1/prometheus/targets"];
     cluster.start(1);
     wait_until("the peer to listen", || cluster.whole_log(1).iter().any(|event| event.event == "LISTENING"));
     assert_eq!(paths.map(|path| get(http_address(&cluster, 1), path).0), [503; 3]);
     cluster.start(0);
-    for node in [1, 0] {
-        for path in paths {
-            wait_until("the request for an upgrade", || {
-                let (status, _, body) = get(http_address(&cluster, node), path);
-                status == 409 && body.contains("run `coterie upgrade`")
-            });
-        }
-    }
+    wait_until("the peer's view", || get(http_address(&cluster, 1), paths[0]).0 == 200);
 }
 
 /// The paused peer finds several changes in its socket, and applies all of them before its hooks see the first.

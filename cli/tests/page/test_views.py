@@ -241,17 +241,3 @@ class ViewsTest(ViewsCase):
         self.browser.refresh()
         wait("the same events", lambda: self.browser.execute_script(TIMES, "jobs") == times)
         self.assertEqual(self.browser.get_log("browser"), [])
-
-    def test_older_cluster_has_views_without_a_history(self):
-        self.start_seed("--max-cluster-version", "5")
-        shown = self.move_shards_without_a_new_view()
-        self.assertGreater(shown, parse_time(self.get("epochs")[0]["at"]))
-        missing = "The seeds keep no history at cluster version 5"
-        self.expect("#panel", f"^{missing}.* shard group jobs: 2 shards moved from first to second")
-        self.start_web("a")
-        self.expect_view("services/web", f"web-a healthy .* {missing}")
-        (self.programs.directory / "broken-a").touch()
-        self.expect(ROWS, "web-a unhealthy")
-        self.expect_view("shard-groups/jobs", f"first 2 shards .* second 2 shards .* {missing}")
-        self.expect_tab("events", "web-a: web is unhealthy")
-        self.assertEqual([url for url in self.browser.asked() if "/v1/history" in url], [])

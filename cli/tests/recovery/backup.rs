@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use coterie::{DeathEvent, ViewEvent};
+use coterie_common::Version;
 use coterie_common::base::clock::Clock;
 use coterie_common::{Instant, Role};
 use coterie_local_cluster::directory::seed_list_path;
@@ -84,7 +85,11 @@ fn peers_rejoin_a_restored_cluster() {
     let before = json(http, "/v1/view");
     let former = before["cluster_id"].as_str().unwrap();
     let verified = succeed(&["backup", "verify", text(&file)]);
-    for part in [&format!("cluster {former}, version 8, insecure"), "2 members", "confirmed by a quorum"] {
+    for part in [
+        &format!("cluster {former}, version {}, insecure", Version::LATEST),
+        "2 members",
+        "confirmed by a quorum",
+    ] {
         assert!(former.len() == 32 && verified.contains(part), "{verified}");
     }
 
@@ -208,21 +213,17 @@ fn library_member_learns_of_a_restore_and_reports_no_former_death() {
 }
 
 #[test]
-fn save_needs_a_new_seed_and_a_quorum_or_stale() {
-    let mut cluster = TestCluster::prepare(2, 0, &["--max-cluster-version", "1"], &[]);
-    cluster.start(1);
-    cluster.cluster.layout.seed_args.clear();
-    cluster.start_all();
-    let [new, old] = [0, 1].map(|seed| cluster.address(seed).to_string());
+fn save_needs_a_quorum_or_stale() {
+    let mut cluster = TestCluster::form(2, 0, &[]);
+    let seed = cluster.address(0).to_string();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup");
-    fail(&["backup", "save", text(&file), "--seed", &old], 1, "supports only cluster version 1");
-    let save = ["backup", "save", text(&file), "--seed", &new];
+    let save = ["backup", "save", text(&file), "--seed", &seed];
     wait_for_success(&save);
-    assert!(succeed(&["backup", "verify", text(&file)]).contains("version 1"));
+    assert!(succeed(&["backup", "verify", text(&file)]).contains("confirmed by a quorum"));
     #[cfg(unix)]
     assert_eq!(std::os::unix::fs::MetadataExt::mode(&fs::metadata(&file).unwrap()) & 0o777, 0o600);
-    fail(&["backup", "save", text(directory.path()), "--seed", &new], 1, "not a regular file");
+    fail(&["backup", "save", text(directory.path()), "--seed", &seed], 1, "not a regular file");
 
     let saved = fs::read(&file).unwrap();
     cluster.kill(1);
@@ -269,7 +270,8 @@ fn frozen_backups_verify_and_restore() {
         let store =
             coterie_seed::raft::Store::open(&directory.path().join(address.replace(':', "_"))).unwrap();
         let registry = store.snapshot().unwrap().unwrap();
-        assert!(name.ends_with(&registry.version().to_string()) && registry.members().len() == 0);
+        assert_eq!((registry.version(), registry.members().len()), (Version::OLDEST, 0));
+        assert!(registry.has_large_views());
     }
 }
 

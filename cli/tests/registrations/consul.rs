@@ -1,16 +1,13 @@
 //! The agent routes of Consul's API, with the requests that its clients send.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::Read;
+use std::net::SocketAddr;
 
-use coterie_common::wire::codec::{decode, encode};
-use coterie_common::wire::message::SessionMessage;
-use coterie_common::{Build, Message, Version, Wire};
 use serde_json::json;
 
 use super::{Fixture, PEER, expect};
 use crate::common::http::{get, json, send};
-use crate::common::{DEADLINE, wait_until};
+use crate::common::wait_until;
 use crate::services::backend::Backend;
 
 const CONSUL: [&str; 2] = ["--consul", "0"];
@@ -213,7 +210,7 @@ fn graceful_stop_saves_the_last_report() {
     assert!(has("second"));
 }
 
-/// Returns a registration that uses each field of cluster version 6.
+/// Returns a registration that uses each field that only Consul's API has.
 fn extended() -> serde_json::Value {
     json!({"ID": "a", "Name": "Catalog.API_v2", "EnableTagOverride": true, "Tags": vec!["t".repeat(336); 90],
         "TaggedAddresses": {"grpc": {"Address": "grpc://127.0.0.1:9000", "Port": 9000}}})
@@ -241,41 +238,4 @@ fn registration_reads_back_as_written_and_our_api_has_the_lower_case_name() {
     let own = ["/v1/services", "/v1/registrations"].map(|path| get(fixture.http(), path).2).concat();
     assert!(!own.contains("Catalog") && !own.contains("grpc"), "{own}");
     expect(fixture.http(), "PUT /v1/registrations/b", r#"{"service": "a_b"}"#, 400, "invalid service name");
-}
-
-#[test]
-fn cluster_version_5_drops_the_spelling_and_refuses_the_rest() {
-    let fixture = Fixture::start(&["--max-cluster-version", "5"], &CONSUL);
-    let at = fixture.cluster.server_address(PEER, "consul");
-    put(at, "service/register", r#"{"ID": "a", "Name": "Web", "EnableTagOverride": true}"#);
-    fixture.wait_for(&["a healthy"]);
-    assert_eq!(json(at, "/v1/health/service/web")[0]["Service"]["Service"], "web");
-    for field in ["Name", "Tags", "TaggedAddresses"] {
-        let mut body = json!({"ID": "a", "Name": "web"});
-        body[field] = extended()[field].clone();
-        expect(at, "PUT /v1/agent/service/register", &body.to_string(), 500, "cluster version 6");
-        fixture.wait_for(&["a healthy"]);
-    }
-}
-
-#[test]
-fn member_of_version_5_gets_the_instance_without_the_fields_of_version_6() {
-    let fixture = Fixture::start(&[], &CONSUL);
-    put(fixture.cluster.server_address(PEER, "consul"), "service/register", &extended().to_string());
-    let mut session = TcpStream::connect(fixture.cluster.socket(0)).unwrap();
-    session.set_read_timeout(Some(DEADLINE)).unwrap();
-    let observe = SessionMessage::Observe { linearizable: true };
-    for message in [Message::Versions(Build::own(Version::FIFTH)), Message::Session(observe)] {
-        session.write_all(&encode(&message, Wire::Native, fixture.cluster.address(0))).unwrap();
-    }
-    let instance = loop {
-        let mut length = [0; 4];
-        session.read_exact(&mut length).unwrap();
-        let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-        session.read_exact(&mut frame).unwrap();
-        if let Some(Message::Session(SessionMessage::Instances(records))) = decode(&frame).unwrap().message {
-            break records[0].instances[0].clone();
-        }
-    };
-    assert_eq!((instance.service.as_str(), instance.has_extension()), ("catalog.api_v2", false));
 }

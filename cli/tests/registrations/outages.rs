@@ -1,35 +1,38 @@
-//! Registrations while the seeds are too old, unreachable or restored.
+//! Registrations while the seeds refuse them, are unreachable or are restored.
 
 use coterie_common::Health;
 use serde_json::json;
 
 use super::{Fixture, PEER, expect, register};
 use crate::common::backup::{lose_seeds, restore, save};
-use crate::common::http::{get, json};
-use crate::common::{ClusterLogs, LONG_TIMEOUTS, wait_for_success};
+use crate::common::http::{get, http_address, http_request, json};
+use crate::common::{ClusterLogs, LONG_TIMEOUTS, TestCluster};
+use crate::teams::create_token;
 
 #[test]
-fn old_cluster_rolls_back_a_request_but_keeps_the_file() {
-    let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join("file");
+fn refusal_rolls_back_a_request_but_keeps_the_file() {
+    let mut cluster = TestCluster::form_secure_with(1, 0, &LONG_TIMEOUTS);
+    let file = cluster.path().join("file");
     let saved =
         json!({"coterie_registrations": 1, "instances": [{"id": "old", "registration": {"service": "web"}}]});
     std::fs::write(&file, saved.to_string()).unwrap();
-    let mut fixture =
-        Fixture::start(&["--max-cluster-version", "4"], &["--registrations-file", file.to_str().unwrap()]);
-    let at = fixture.http();
+    std::fs::write(cluster.path().join("secret"), "secret").unwrap();
+    let token = create_token(&cluster, "team", "--reusable --name team --service db");
+    std::fs::copy(token, cluster.path().join("join.token")).unwrap();
+    let options = ["--http=0", "--http-token=secret", "--registrations-file=file"];
+    cluster.cluster.layout.peer_args.extend(options.map(str::to_owned));
+    let peer = cluster.add_peer();
+    let at = http_address(&cluster, peer);
     for id in ["new", "old"] {
-        let request = format!("PUT /v1/registrations/{id}");
-        expect(at, &request, r#"{"service": "web", "port": 81}"#, 409, "coterie upgrade");
+        let head = format!("PUT /v1/registrations/{id} HTTP/1.1\r\nAuthorization: Bearer secret");
+        let (status, _, answer) = http_request(at, &head, r#"{"service": "web", "port": 81}"#);
+        assert!(status == 403 && answer.contains("does not allow service web"), "{status} {answer}");
         assert!(!std::fs::read_to_string(&file).unwrap().contains("81"));
     }
     assert_eq!(json(at, "/v1/registrations").as_array().unwrap().len(), 1);
+    assert!(std::fs::read_to_string(&file).unwrap().contains("old"));
     assert!(get(at, "/metrics").2.contains("\ncoterie_registrations_rolled_back_total 2\n"));
-    fixture.cluster.wait_for_all("INSTANCE_REFUSED", &[PEER]);
-    fixture.cluster.restart_seed(&LONG_TIMEOUTS);
-    wait_for_success(&["upgrade", "--seed", &fixture.cluster.address(0).to_string()]);
-    fixture.wait_for(&["old healthy"]);
-    assert_eq!(fixture.endpoints()[0].instance.port, 0);
+    cluster.wait_for_all("INSTANCE_REFUSED", &[peer]);
 }
 
 #[test]

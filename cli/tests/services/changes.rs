@@ -138,18 +138,6 @@ fn change_without_a_quorum_fails_and_commits_later() {
 }
 
 #[test]
-fn older_cluster_changes_tags_but_cannot_drain() {
-    let mut cluster = seeds(1, &["--max-cluster-version", "3"]);
-    let peer = add_peer(&mut cluster, &[]);
-    let address = &cluster.address(peer).to_string();
-    assert_fails(&operate(&cluster, &["drain", address]), 1, "coterie upgrade");
-    assert_fails(&operate(&cluster, &["services"]), 1, "coterie upgrade");
-    assert!(get(http_address(&cluster, peer), "/metrics").2.contains("\ncoterie_draining 0\n"));
-    stdout(&cluster, &["tag", address, "a=1"]);
-    assert_eq!(member(&cluster)["tags"], json!({"a": "1"}));
-}
-
-#[test]
 fn commands_accept_the_name_tag() {
     let mut cluster = seeds(1, &[]);
     let [web, ..] =

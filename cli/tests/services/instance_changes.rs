@@ -16,9 +16,9 @@ fn counter(node: SocketAddr, name: &str) -> usize {
     metrics.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse().unwrap()
 }
 
-/// Changes one instance three times. Returns the bytes that the seed has sent meanwhile.
-fn pushed_bytes(seed_args: &[&str]) -> usize {
-    let mut cluster = seeds(1, &[&["--http", "0"], seed_args].concat());
+#[test]
+fn push_omits_the_unchanged_instances() {
+    let mut cluster = seeds(1, &["--http", "0"]);
     let nodes = [0, add_peer(&mut cluster, &[]), add_peer(&mut cluster, &[])];
     let nodes @ [seed, owner, reader] = nodes.map(|node| http_address(&cluster, node));
     let request = |method: &str, path: &str, body: &str| {
@@ -49,17 +49,6 @@ fn pushed_bytes(seed_args: &[&str]) -> usize {
         wait_for_available(OTHER_INSTANCES + available);
     }
     assert_eq!(counter(reader, "coterie_session_gaps_total"), 0);
-    counter(seed, "coterie_session_bytes_sent_total") - before
-}
-
-#[test]
-fn push_omits_the_unchanged_instances() {
-    let bytes = pushed_bytes(&[]);
+    let bytes = counter(seed, "coterie_session_bytes_sent_total") - before;
     assert!(bytes < OTHER_INSTANCES * TAG_BYTES * 7 / 10, "{bytes}");
-}
-
-#[test]
-fn session_of_the_fifth_version_gets_whole_records() {
-    let bytes = pushed_bytes(&["--max-cluster-version", "5"]);
-    assert!(bytes > 9 * OTHER_INSTANCES * TAG_BYTES, "three nodes got three changes in {bytes} bytes");
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::backend::Backend;
 use super::{add_peer, assert_fails, seeds, stdout};
 use crate::common::http::{get, http_address, json, send};
-use crate::common::{ClusterLogs, LONG_TIMEOUTS, command, run, wait_until};
+use crate::common::{ClusterLogs, command, run, wait_until};
 
 /// A plain service, and instances at the member's address, at another IP address, at a host name and without a port.
 const SERVICES: &str = r"web:80,web:81,id=second,tag=a\,b,tag=<i>,meta.my-key=x y,weight=7,
@@ -141,25 +141,6 @@ fn check_finds_its_instance_by_id_and_connects_to_its_address() {
     ] {
         assert!(metrics.contains(line), "{metrics}");
     }
-}
-
-#[test]
-fn plain_service_works_at_version_4_and_attributes_wait_for_the_upgrade() {
-    let mut cluster = seeds(1, &["--max-cluster-version", "4"]);
-    let peer = add_peer(&mut cluster, &["--service", "web:80,api:81,tag=v2"]);
-    wait_until("the plain service", || {
-        stdout(&cluster, &["services"]).contains("1 instances, 1 available\nweb ")
-    });
-    wait_until("the peer's warning", || {
-        let is_warning = |line: &str| line.contains("is not registered") && line.contains("coterie upgrade");
-        cluster.stderr().lines().any(is_warning)
-    });
-    stdout(&cluster, &["drain", &cluster.address(peer).to_string()]);
-    assert!(stdout(&cluster, &["services", "--linearizable"]).contains("1 instances, 0 available"));
-
-    cluster.restart_seed(&LONG_TIMEOUTS);
-    wait_until("the upgrade", || super::operate(&cluster, &["upgrade"]).status.success());
-    wait_until("the instance", || stdout(&cluster, &["services"]).contains("draining=true (tag=v2)"));
 }
 
 #[test]

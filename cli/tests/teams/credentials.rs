@@ -99,7 +99,7 @@ const COMMANDS: &[(&str, &str, Right, Option<&str>)] = &[
     ("seed-add", "127.0.0.1:1", Administer, Some("the new seed needs a key")),
     ("revoke", "--token unused.token", Administer, Some("1 more of the seeds")),
     ("revoke", "--name erin", Administer, Some("1 more of the seeds")),
-    ("upgrade", "--large-views", Administer, None),
+    ("upgrade", "", Administer, None),
 ];
 
 /// The commands that need no right in this cluster. `token` and `seed` read a key, and `named_tokens` gives them a token.
@@ -154,7 +154,7 @@ impl Table {
         }
         let options: Vec<_> = options.split(' ').chain(timeouts.to_vec()).collect();
         let (mut cluster, foreign) =
-            (TestCluster::form_secure_with(2, 0, &options), TestCluster::form_secure(1, 0));
+            (TestCluster::form_secure_before_upgrade(2, &options), TestCluster::form_secure(1, 0));
         let copy = |from, name: &str| fs::copy(from, laptop.path().join(name)).unwrap();
         let create = |cluster: &TestCluster, name: &str, options: &str| {
             copy(create_token(cluster, name, options), &format!("{name}.token"));

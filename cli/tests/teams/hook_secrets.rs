@@ -1,19 +1,13 @@
 //! A failing hook's command, file and error stay in the log of its node.
 
 use std::fs;
-use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::time::Duration;
 
-use coterie_common::wire::codec::{decode, encode};
-use coterie_common::wire::frame::Frames;
-use coterie_common::wire::message::SessionMessage;
-use coterie_common::{Address, Message, Rights, Wire};
+use coterie_common::Rights;
 
 use super::read_only::run_with;
 use super::write_restricted_token;
 use crate::common::http::{get, http_address, http_request};
-use crate::common::{ClusterLogs, TestCluster, run, wait_until};
+use crate::common::{ClusterLogs, TestCluster, wait_until};
 
 const SECRET: &str = "hunter2";
 
@@ -79,41 +73,4 @@ fn readers_see_only_the_option_of_a_failing_hook() {
     }
     let logged = format!("--on-event {hook} is failing: exit status: 7");
     wait_until("the command in each log", || cluster.stderr().matches(&logged).count() >= 3);
-}
-
-/// Copies the messages of `seed` to `client`, and adds a hook's warning as release 0.4.0 words it to each status.
-fn copy_with_older_warning(mut seed: TcpStream, mut client: TcpStream) -> io::Result<()> {
-    let (sender, mut frames, mut bytes) = (Address::from(seed.peer_addr()?), Frames::default(), [0; 4096]);
-    while let count @ 1.. = seed.read(&mut bytes)? {
-        frames.buffer().extend_from_slice(&bytes[..count]);
-        while let Some(frame) = frames.next_frame().unwrap() {
-            let Some(mut message) = decode(&frame).unwrap().message else { continue };
-            if let Message::Session(SessionMessage::Status(status)) = &mut message {
-                let text = format!("--on-event curl -H 'Key: {SECRET}' is failing: exit status: 7");
-                status.warnings.push((text, Duration::from_secs(9)));
-            }
-            client.write_all(&encode(&message, Wire::Native, sender))?;
-        }
-    }
-    Ok(())
-}
-
-#[test]
-fn commands_omit_the_hook_command_that_an_older_seed_sends() {
-    let cluster = TestCluster::form_with_long_timeouts(1, 1, &[]);
-    let (seed, relay) = (cluster.socket(0), TcpListener::bind((cluster.ip, 0)).unwrap());
-    let address = relay.local_addr().unwrap().to_string();
-    std::thread::spawn(move || {
-        for mut client in relay.incoming().map_while(Result::ok) {
-            let Ok(mut seed) = TcpStream::connect(seed) else { return };
-            let (from_seed, to_client) = (seed.try_clone().unwrap(), client.try_clone().unwrap());
-            std::thread::spawn(move || copy_with_older_warning(from_seed, to_client));
-            std::thread::spawn(move || io::copy(&mut client, &mut seed));
-        }
-    });
-    for line in [&["status"][..], &["status", "--format", "json"], &["doctor"]] {
-        let output = run(&[line, &["--seed", &address]].concat());
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(text.contains("--on-event is failing") && !text.contains(SECRET), "{line:?}: {text}");
-    }
 }

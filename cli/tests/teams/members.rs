@@ -239,17 +239,11 @@ async fn scope_survives_a_restart_a_recovery_and_a_restore() {
 
 #[test]
 fn peer_exits_with_the_reason_why_it_cannot_join() {
-    let mut cluster = TestCluster::form_secure_with(1, 0, &["--max-cluster-version", "4"]);
+    let cluster = TestCluster::form_secure(1, 0);
     let token = text(&write_scoped_token(&cluster, "b", team_b()));
     let address = coterie_common::net::ports::free(cluster.ip, 1).unwrap()[0].to_string();
-    let expect_exit = |cluster: &TestCluster, reason: &str| {
-        let args = [address.as_str(), "--token-file", &token, "--log-file", "none", "--tag", "name=db"];
-        let (status, stderr) = run_in(cluster, "peer", &args);
-        assert!(status == Some(1) && stderr.contains(reason), "{status:?}: {stderr}");
-    };
-    expect_exit(&cluster, "tokens need cluster version 5, which the seeds do not support");
-    cluster.restart_seed(&[]);
-    expect_exit(&cluster, "scoped tokens need cluster version 5, but the cluster is at version 4");
-    wait_for_success(&["upgrade", "--config", &text(&seed_list_path(cluster.path()))]);
-    expect_exit(&cluster, "the token does not allow the tag name=db; it allows zone=*, team=b");
+    let args = [address.as_str(), "--token-file", &token, "--log-file", "none", "--tag", "name=db"];
+    let (status, stderr) = run_in(&cluster, "peer", &args);
+    let reason = "the token does not allow the tag name=db; it allows zone=*, team=b";
+    assert!(status == Some(1) && stderr.contains(reason), "{status:?}: {stderr}");
 }

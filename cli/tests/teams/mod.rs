@@ -48,7 +48,7 @@ fn run_with_keys(cluster: &TestCluster, line: &str) -> String {
 }
 
 /// Creates `NAME.token` with `coterie token` and its further `options`.
-fn create_token(cluster: &TestCluster, name: &str, options: &str) -> PathBuf {
+pub(crate) fn create_token(cluster: &TestCluster, name: &str, options: &str) -> PathBuf {
     run_with_keys(
         cluster,
         &format!("token --key-file {} --to {name}.token {options}", key_of(cluster, 0).display()),

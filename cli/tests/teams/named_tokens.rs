@@ -29,7 +29,7 @@ pub(super) fn wait_for_event(cluster: &TestCluster, parts: &[&str]) {
 
 #[test]
 fn logs_and_history_name_the_operator() {
-    let mut cluster = TestCluster::form_secure_with(1, 0, &LONG_TIMEOUTS);
+    let mut cluster = TestCluster::form_secure_before_upgrade(1, &LONG_TIMEOUTS);
     cluster.cluster.layout.peer_args.push("--accept-tag-changes".to_owned());
     let peer = cluster.add_peer();
     let (token, member) =
@@ -53,23 +53,13 @@ fn logs_and_history_name_the_operator() {
         it.event == "CHANGE_REQUEST" && it.get("claim").contains("alice")
     });
     // The key allows this request, and the token names its sender.
-    run_with_keys(&cluster, "upgrade --large-views --token-file alice.token");
-    wait_for_event(&cluster, &["large views", "token alice"]);
+    run_with_keys(&cluster, "upgrade --token-file alice.token");
+    wait_for_event(&cluster, &["the cluster version rose to 9", "token alice"]);
 
     cluster.restart_seed(&["--changes-from", "nowhere", "--http", "0"]);
     wait_until("the seed", || get(http_address(&cluster, 0), "/ready").0 == 200);
     assert!(run_with_keys(&cluster, "tokens").contains("allows: backup save; drain and tag for all members"));
     assert!(run_with(&cluster, &token, "backup save file").1.contains("--changes-from"));
-}
-
-#[test]
-fn history_names_the_actor_of_an_upgrade_from_version_5() {
-    let mut cluster = TestCluster::form_seeds(1, "--max-cluster-version 5 --http 0");
-    wait_until("the bootstrap", || get(http_address(&cluster, 0), "/ready").0 == 200);
-    cluster.restart_seed(&["--http", "0"]);
-    wait_until("the seed", || get(http_address(&cluster, 0), "/ready").0 == 200);
-    run_with_keys(&cluster, "upgrade");
-    wait_for_event(&cluster, &["requested cluster version", "actor: address 127."]);
 }
 
 #[test]

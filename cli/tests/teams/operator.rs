@@ -161,24 +161,8 @@ fn operator_sees_tokens_from_first_use_to_the_loss_of_their_signer() {
 }
 
 #[test]
-fn list_explains_an_older_or_insecure_cluster() {
-    let mut cluster = TestCluster::form_secure_with(1, 0, &["--max-cluster-version", "4"]);
-    cluster.cluster.layout.peer_args = ["--messages", "0"].map(str::to_owned).into();
-    cluster.add_peer();
-    assert_fails(
-        &cluster,
-        "tokens",
-        1,
-        "this seed cannot list tokens, because it does not support version 5",
-    );
-    cluster.stop(0);
-    cluster.cluster.layout.seed_args.clear();
-    cluster.start(0);
-    wait_until("the list", || coterie(&cluster, "tokens").1.contains("unscoped"));
-    let (_, table, warning) = coterie(&cluster, "tokens");
-    assert!(table.ends_with("  1/?   1        unknown\n"), "{table}");
-    assert!(warning.contains("the cluster is at version 4, so the seeds do not record signers"), "{warning}");
-
+fn list_explains_an_insecure_cluster() {
+    let cluster = TestCluster::form_secure(1, 0);
     fs::write(cluster.path().join("insecure.csv"), format!("{}\n", cluster.address(0))).unwrap();
     assert_fails(&cluster, "tokens --config insecure.csv", 1, "only a secure cluster has tokens");
 }

@@ -6,17 +6,15 @@ use std::time::Duration;
 
 use coterie_common::base::clock::wall;
 use coterie_common::identity::seed_list::SeedList;
+use coterie_common::net::Authenticator;
 use coterie_common::net::key_file::read_key;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::token_file::read_token;
-use coterie_common::net::{Authenticator, ConnectionEvent, connection, listener, tcp};
 use coterie_common::wire::message::{Credentials, SessionMessage};
 use coterie_common::{
-    Build, Epoch, Incarnation, MemberId, Message, Restriction, Rights, Role, Scope, SecretKey, Token,
-    TokenSummary, Version, Wire,
+    Epoch, Incarnation, MemberId, Restriction, Rights, Role, Scope, SecretKey, Token, TokenSummary,
 };
 use tokio::runtime::Runtime;
-use tokio::sync::mpsc;
 
 use super::{write_restricted_token, write_scoped_token};
 use crate::cluster::secure::key_of;
@@ -157,53 +155,6 @@ fn expiry_and_revocation_end_a_read_only_session() {
     });
     let (succeeded, printed) = run_with(&cluster, &file, "members");
     assert!(!succeeded && printed.contains("the token was revoked"), "{printed}");
-}
-
-/// Acts as a seed of version 4, which closes the connection when it cannot decode `Authorize`.
-fn start_older_seed(cluster: &TestCluster, runtime: &Runtime) {
-    let _inside = runtime.enter();
-    let (address, auth) = (cluster.address(0), authenticator(cluster));
-    auth.set_key(&read_key(&key_of(cluster, 0)).unwrap());
-    let socket = tcp::adopt(tcp::bind_blocking(cluster.socket(0)).unwrap()).unwrap();
-    let (arrivals, mut streams) = mpsc::channel(1);
-    runtime.spawn(listener::accept_loop(socket, auth.clone(), arrivals, |stream| stream));
-    runtime.spawn(async move {
-        while let Some(stream) = streams.recv().await {
-            let (events, mut inbox) = mpsc::channel::<((), ConnectionEvent)>(8);
-            let outbox = connection::spawn((), &auth, stream, events);
-            while let Some(((), ConnectionEvent::Message { message, .. })) = inbox.recv().await {
-                let answer = match message {
-                    Message::Versions(_) => Message::Versions(Build::own(Version::FOURTH)),
-                    Message::Ping { nonce } => {
-                        Message::Pong { nonce, address, run_id: None, incarnation: None, ready: true }
-                    }
-                    _ => break,
-                };
-                assert!(outbox.send_message(&answer, Wire::Native, address).is_ok());
-            }
-            outbox.close();
-        }
-    });
-}
-
-#[test]
-fn read_only_token_needs_a_new_seed_but_no_upgrade() {
-    let mut cluster = TestCluster::form_secure(1, 0);
-    let file = write_restricted_token(&cluster, "dashboard", Rights::ReadOnly);
-    cluster.stop(0);
-    fs::remove_dir_all(cluster.data_dir(0)).unwrap();
-    cluster.cluster.layout.seed_args = ["--max-cluster-version", "4"].map(str::to_owned).to_vec();
-    cluster.start(0);
-    wait_until("a read at version 4", || run_with(&cluster, &file, "members").0);
-    assert!(run_with(&cluster, &file, "send hello").1.contains(CANNOT_BROADCAST));
-
-    cluster.stop(0);
-    let runtime = Runtime::new().unwrap();
-    start_older_seed(&cluster, &runtime);
-    let (succeeded, printed) = run_with(&cluster, &file, "members");
-    let expected = "a scoped or read-only token needs a seed that supports cluster version 5";
-    assert!(!succeeded && printed.contains(expected), "{printed}");
-    assert!(!printed.contains("unrestricted"), "{printed}");
 }
 
 #[test]

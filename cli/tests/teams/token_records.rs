@@ -136,24 +136,6 @@ fn tokens_of_a_lost_seed_can_be_kept() {
 }
 
 #[test]
-fn cluster_version_7_records_named_tokens_and_keeps_none() {
-    let mut cluster = TestCluster::form_secure_with(2, 0, &["--max-cluster-version", "7"]);
-    for seed in cluster.seeds() {
-        cluster.stop(seed);
-    }
-    cluster.cluster.layout.seed_args.clear();
-    for seed in cluster.seeds() {
-        cluster.start(seed);
-    }
-    wait_until("a record", || run_in(cluster.path(), "token --to a.token --drain --name alice").2.is_empty());
-    let advice = "needs cluster version 8, but the cluster is at version 7";
-    wait_until("the notice", || run_in(cluster.path(), "token --to a.token").2.contains(advice));
-    let (status, _, error) =
-        run_in(cluster.path(), &format!("seed-remove {} --keep-tokens", cluster.address(1)));
-    assert!(status == 1 && error.contains(advice), "{error}");
-}
-
-#[test]
 fn revocation_names_the_members_that_cannot_restart() {
     let mut cluster = TestCluster::form_secure_with(1, 0, &LONG_TIMEOUTS);
     create_token(&cluster, "join", "--reusable --for 90days");

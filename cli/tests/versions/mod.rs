@@ -1,5 +1,5 @@
 //! Tests of cluster versions: their negotiation and `coterie upgrade`.
 
 mod negotiation;
+mod snapshot;
 mod upgrade;
-mod upgrade_to_elections;

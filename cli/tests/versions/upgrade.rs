@@ -10,19 +10,18 @@ use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
 use coterie_common::wire::codec::{decode, encode};
 use coterie_common::wire::message::{Joiner, SessionMessage, ViewDigest};
-use coterie_common::{Address, Epoch, Message, RunId, Wire};
+use coterie_common::{Address, Build, Epoch, Message, RunId, Version, VersionRange, Wire};
 use serde_json::{Value, json};
 
 use crate::common::backup::save;
 use crate::common::http::{get, http_address, json};
 use crate::common::{
-    ClusterLogs, LONG_TIMEOUTS, POLL_INTERVAL, TestCluster, became_true, command, wait_until,
+    ClusterLogs, LONG_TIMEOUTS, OLDEST_VERSION, POLL_INTERVAL, TestCluster, became_true, command, wait_until,
 };
 use crate::json_neighbour::JsonPeer;
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 const OPTIONS: [&str; 4] = ["--http", "0", LONG_TIMEOUTS[0], LONG_TIMEOUTS[1]];
-const FIRST_VERSION: [&str; 2] = ["--max-cluster-version", "1"];
 
 /// Runs `coterie` in `directory`. Returns its exit code, and its stdout followed by its stderr.
 fn coterie(directory: &Path, args: &[&str]) -> (i32, String) {
@@ -60,10 +59,10 @@ fn wait_for_metric(node: SocketAddr, line: &str) {
 }
 
 fn build_info(max: u8) -> String {
-    format!(r#"coterie_build_info{{release="{RELEASE}",min_version="1",max_version="{max}"}} 1"#)
+    format!(r#"coterie_build_info{{release="{RELEASE}",min_version="8",max_version="{max}"}} 1"#)
 }
 
-/// A native member that states no versions, as ca2e877 does. It only pings its seed and answers probes.
+/// A native member that states the build of the previous release. It only pings its seed and answers probes.
 struct OlderMember {
     address: Address,
     listener: TcpListener,
@@ -80,6 +79,8 @@ impl OlderMember {
         let address = listener.local_addr().unwrap().into();
         let session = TcpStream::connect(cluster.socket(seed)).unwrap();
         let mut member = OlderMember { address, listener, probes: Vec::new(), session };
+        let versions = VersionRange { min: Version(1), max: Version::OLDEST };
+        member.send(&Message::Versions(Build { versions, release: "0.5.0".to_owned() }));
         member.send(&Message::Session(SessionMessage::Register(Joiner::new(address, Self::RUN_ID))));
         member
     }
@@ -116,16 +117,16 @@ fn read_ping(stream: &mut TcpStream) -> Option<u64> {
 
 #[test]
 fn upgrade_needs_every_seed_and_is_permanent() {
-    let mut cluster = prepare(3, 1, &FIRST_VERSION);
+    let mut cluster = prepare(3, 1, &[OLDEST_VERSION]);
     cluster.start_all();
     let directory = &cluster.path().to_owned();
     let [first, second, third] = [0, 1, 2].map(|seed| cluster.address(seed).to_string());
-    let too_old = |seed: &str| format!("{seed} supports only 1");
+    let too_old = |seed: &str| format!("{seed} supports only 8");
     expect(directory, &["upgrade"], 1, &[&too_old(&first), &too_old(&second), &too_old(&third)]);
-    expect(directory, &["upgrade", "--to", "1"], 0, &["already at version 1"]);
-    expect(directory, &["members", "--versions"], 0, &["versions=unknown release=unknown zone=a"]);
-    wait_for_metric(http_address(&cluster, 0), &build_info(1));
-    wait_for_metric(http_address(&cluster, 0), "coterie_cluster_version 1");
+    expect(directory, &["upgrade", "--to", "8"], 0, &["already at version 8"]);
+    expect(directory, &["members", "--versions"], 0, &[&format!("versions=8-9 release={RELEASE} zone=a")]);
+    wait_for_metric(http_address(&cluster, 0), &build_info(8));
+    wait_for_metric(http_address(&cluster, 0), "coterie_cluster_version 8");
 
     restart(&mut cluster, 1, &[]);
     cluster.stop(2);
@@ -138,30 +139,37 @@ fn upgrade_needs_every_seed_and_is_permanent() {
         });
     }
     let lines = [
-        "\nversions: cluster version 1\n",
-        &format!("\n  {first} versions=1 release=unstated\n"),
-        &format!("\n  {second} versions=1-8 release={RELEASE}\n"),
+        "\nversions: cluster version 8\n",
+        &format!("\n  {first} versions=8 release={RELEASE}\n"),
+        &format!("\n  {second} versions=8-9 release={RELEASE}\n"),
         &format!("\n  {third} versions=unknown release=unknown ("),
     ];
     expect(directory, &["status"], 0, &lines);
 
     restart(&mut cluster, 2, &[]);
     restart(&mut cluster, 0, &[]);
-    expect(directory, &["upgrade", "--to", "9"], 1, &[&format!("{first} supports only 1-8")]);
+    expect(directory, &["upgrade", "--to", "10"], 1, &[&format!("{first} supports only 8-9")]);
     expect(directory, &["upgrade", "--to", "0"], 2, &["--to"]);
-    expect(directory, &["upgrade", "--dry-run"], 0, &["every seed supports version 8", "be put back"]);
-    expect(directory, &["status"], 0, &["cluster version 1"]);
-    expect(directory, &["upgrade", "--large-views"], 1, &["large views need cluster version 5"]);
-    expect(directory, &["upgrade", "--large-views", "--to", "5"], 2, &["--to"]);
-    expect(directory, &["upgrade"], 0, &["from version 1 to version 8", "can no longer be put back"]);
+    expect(directory, &["upgrade", "--dry-run"], 0, &["every seed supports version 9", "be put back"]);
+    expect(directory, &["status"], 0, &["cluster version 8"]);
+    expect(directory, &["upgrade", "--large-views"], 0, &["enable large views by themselves"]);
+    expect(directory, &["upgrade", "--large-views", "--dry-run"], 0, &["nothing was changed"]);
+    expect(directory, &["upgrade", "--large-views", "--to", "9"], 2, &["--to"]);
+    expect(directory, &["upgrade"], 0, &["from version 8 to version 9", "can no longer be put back"]);
     cluster.wait_for_all("UPGRADED", &cluster.seeds());
-    expect(directory, &["upgrade"], 0, &["already at version 8"]);
-    expect(directory, &["upgrade", "--to", "1"], 1, &["cannot lower the cluster version from 8 to 1"]);
+    expect(
+        directory,
+        &["explain", "--cluster"],
+        0,
+        &["the cluster version rose to 9", "actor: address 127."],
+    );
+    expect(directory, &["upgrade"], 0, &["already at version 9"]);
+    expect(directory, &["upgrade", "--to", "8"], 1, &["cannot lower the cluster version from 9 to 8"]);
 
-    restart(&mut cluster, 1, &FIRST_VERSION);
+    restart(&mut cluster, 1, &[OLDEST_VERSION]);
     wait_until("the older seed to exit", || !cluster.cluster.is_alive(1));
-    assert!(cluster.stderr().contains("is at version 8, but this seed supports 1"), "{}", cluster.stderr());
-    expect(directory, &["upgrade"], 0, &["already at version 8"]);
+    assert!(cluster.stderr().contains("is at version 9, but this seed supports 8"), "{}", cluster.stderr());
+    expect(directory, &["upgrade"], 0, &["already at version 9"]);
 
     cluster.kill(0);
     cluster.kill(2);
@@ -169,14 +177,14 @@ fn upgrade_needs_every_seed_and_is_permanent() {
     cluster.seeds().into_iter().for_each(|seed| restart(&mut cluster, seed, &[]));
     cluster.wait_for("the seeds to listen", mark, &cluster.seeds(), |_, e| e.event == "LISTENING");
     for seed in cluster.seeds() {
-        wait_for_metric(http_address(&cluster, seed), "coterie_cluster_version 8");
+        wait_for_metric(http_address(&cluster, seed), "coterie_cluster_version 9");
     }
-    expect(directory, &["members", "--versions"], 0, &[&format!("versions=1-8 release={RELEASE} zone=a")]);
+    expect(directory, &["members", "--versions"], 0, &[&format!("versions=8-9 release={RELEASE} zone=a")]);
 }
 
 #[test]
 fn upgrade_of_secure_cluster_needs_the_seeds_key() {
-    let mut cluster = TestCluster::form_secure_with(3, 0, &FIRST_VERSION);
+    let mut cluster = TestCluster::form_secure_with(3, 0, &[OLDEST_VERSION]);
     cluster.seeds().into_iter().for_each(|seed| restart(&mut cluster, seed, &[]));
     let client = tempfile::tempdir().unwrap();
     let client = client.path();
@@ -191,38 +199,23 @@ fn upgrade_of_secure_cluster_needs_the_seeds_key() {
         1,
         &["needs the key of the seed that receives"],
     );
-    expect(client, &["status", "--token-file", "join.token"], 0, &["cluster version 1"]);
+    expect(client, &["status", "--token-file", "join.token"], 0, &["cluster version 8"]);
 
     // A seed's host has only that seed's key. The command passes over the seeds that reject it.
     let key = format!("seed_{}_{}.key", cluster.ip, cluster.address(2).port());
     std::fs::copy(cluster.path().join(&key), client.join(&key)).unwrap();
-    expect(client, &["upgrade"], 0, &["from version 1 to version 8"]);
+    expect(client, &["upgrade"], 0, &["from version 8 to version 9"]);
     cluster.wait_for_all("UPGRADED", &cluster.seeds());
-
-    std::fs::remove_file(client.join(&key)).unwrap();
-    let with_token = ["upgrade", "--large-views", "--token-file", "join.token"];
-    expect(client, &with_token, 1, &["needs the key of the seed that receives"]);
-    std::fs::copy(cluster.path().join(&key), client.join(&key)).unwrap();
-    expect(client, &["upgrade", "--large-views"], 0, &["enabled large views"]);
-    cluster.wait_for_all("LARGE_VIEWS", &cluster.seeds());
 }
 
 #[test]
-fn large_views_deliver_a_catalog_above_the_released_size() {
-    // A seed of version 7 would compress the catalog.
-    const SIXTH_VERSION: [&str; 2] = ["--max-cluster-version", "6"];
-    let mut cluster = prepare(1, 0, &SIXTH_VERSION);
+fn joiner_receives_a_catalog_above_3_mib() {
+    let mut cluster = prepare(1, 0, &[]);
     cluster.start_all();
     let directory = &cluster.path().to_owned();
-    expect(directory, &["upgrade", "--large-views", "--dry-run"], 0, &["every member can receive"]);
-    expect(directory, &["status"], 0, &[" instance_bytes=0/2000000\n"]);
-    expect(directory, &["upgrade", "--large-views"], 0, &["enabled large views"]);
-    restart(&mut cluster, 0, &SIXTH_VERSION);
-    expect(directory, &["upgrade", "--large-views"], 0, &["already has large views"]);
-    let _older = OlderMember::register(&cluster, 0);
-    cluster.wait_for_all("REGISTER_REJECTED", &cluster.seeds());
+    expect(directory, &["status"], 0, &[" instance_bytes=0/8000000\n"]);
 
-    // Each member registers 64,000 bytes, so the last one receives more than 3 MiB when it joins.
+    // Each member registers 64,000 bytes, so the last one unpacks more than 3 MiB when it joins.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let join = async || {
         let join = coterie::join(format!("{}:0", cluster.ip)).seeds([cluster.address(0).to_string()]);
@@ -238,7 +231,7 @@ fn large_views_deliver_a_catalog_above_the_released_size() {
         member
     };
     let _members: Vec<_> = (0..51).map(|_| runtime.block_on(join())).collect();
-    expect(directory, &["status"], 0, &[" instance_bytes=3264000/8000000 (large views)\n"]);
+    expect(directory, &["status"], 0, &[" instance_bytes=3264000/8000000\n"]);
     expect(directory, &["status", "--format", "json"], 0, &[r#""large_views":true"#, r#""available":408"#]);
     wait_for_metric(http_address(&cluster, 0), r#"coterie_capacity_used{resource="instances"} 408"#);
     let file = save(&cluster);
@@ -247,14 +240,14 @@ fn large_views_deliver_a_catalog_above_the_released_size() {
 
 #[test]
 fn upgrade_lists_older_members_and_every_output_tells_members_apart() {
-    let mut cluster = prepare(1, 1, &FIRST_VERSION);
+    let mut cluster = prepare(1, 1, &[OLDEST_VERSION]);
     cluster.start_all();
     let directory = &cluster.path().to_owned();
     restart(&mut cluster, 0, &[]);
-    expect(directory, &["members", "--linearizable", "--versions"], 0, &["versions=1-8"]);
+    expect(directory, &["members", "--linearizable", "--versions"], 0, &["versions=8-9"]);
     let json_peer = JsonPeer::joined(&cluster);
     let mut older = OlderMember::register(&cluster, 0);
-    let [native, json_member, unstated] =
+    let [native, json_member, previous] =
         [cluster.address(1).to_string(), json_peer.name(), older.address.to_string()];
     std::thread::scope(|scope| {
         // The member stops when the sender is dropped, also after a failed assertion.
@@ -265,15 +258,12 @@ fn upgrade_lists_older_members_and_every_output_tells_members_apart() {
                 older.poll();
             }
         });
-        let current = format!(" versions=1-8 release={RELEASE} zone=a\n");
-        let builds = [&current, " versions=json release=json\n", " versions=1 release=unstated\n"];
+        let current = format!(" versions=8-9 release={RELEASE} zone=a\n");
+        let builds = [&current, " versions=json release=json\n", " versions=1-8 release=0.5.0\n"];
         expect(directory, &["members", "--versions"], 0, &builds);
-        let listed = format!("(they keep working): 1\n  {unstated} versions=1 release=unstated\n");
-        let printed = expect(directory, &["upgrade"], 0, &["to version 8", &listed]);
+        let listed = format!("(they keep working): 1\n  {previous} versions=1-8 release=0.5.0\n");
+        let printed = expect(directory, &["upgrade"], 0, &["to version 9", &listed]);
         assert!(!printed.contains(&native) && !printed.contains(&json_member), "{printed}");
-        let listed = format!("(they cannot receive large views): 1\n  {unstated} versions=1");
-        expect(directory, &["upgrade", "--large-views", "--dry-run"], 1, &[&listed]);
-        expect(directory, &["upgrade", "--large-views"], 1, &[&listed, "upgrade or stop"]);
 
         for format in ["table", "json", "csv"] {
             let printed = expect(directory, &["members", "--format", format], 0, &[&native]);
@@ -281,16 +271,16 @@ fn upgrade_lists_older_members_and_every_output_tells_members_apart() {
         }
         let rows = [
             "address,incarnation,degree,tags,build,release,min_version,max_version\n",
-            &format!(",zone=a,stated,{RELEASE},1,8\n"),
-            ",,unstated,,1,1\n",
+            &format!(",zone=a,stated,{RELEASE},8,9\n"),
+            ",,stated,0.5.0,1,8\n",
             ",,json,,,\n",
         ];
         expect(directory, &["members", "--versions", "--format", "csv"], 0, &rows);
 
-        let stated = json!({"kind": "stated", "release": RELEASE, "min_version": 1, "max_version": 8});
+        let stated = json!({"kind": "stated", "release": RELEASE, "min_version": 8, "max_version": 9});
         let expected = [
             (&native, stated.clone()),
-            (&unstated, json!({"kind": "unstated", "release": null, "min_version": 1, "max_version": 1})),
+            (&previous, json!({"kind": "stated", "release": "0.5.0", "min_version": 1, "max_version": 8})),
             (
                 &json_member,
                 json!({"kind": "json", "release": null, "min_version": null, "max_version": null}),
@@ -307,16 +297,16 @@ fn upgrade_lists_older_members_and_every_output_tells_members_apart() {
                 assert_eq!(&member["build"], build, "{output}");
             }
         }
-        assert_eq!((&served["cluster_version"], &served["seeds"][0]["build"]), (&json!(8), &stated));
+        assert_eq!((&served["cluster_version"], &served["seeds"][0]["build"]), (&json!(9), &stated));
         let status = json(seed, "/v1/seeds")["seeds"][0]["status"].take();
-        assert_eq!((&status["cluster_version"], &status["build"]), (&json!(8), &stated));
-        wait_for_metric(seed, &build_info(8));
-        wait_for_metric(http_address(&cluster, 1), &build_info(8));
+        assert_eq!((&status["cluster_version"], &status["build"]), (&json!(9), &stated));
+        wait_for_metric(seed, &build_info(9));
+        wait_for_metric(http_address(&cluster, 1), &build_info(9));
 
         wait_until("only the members without digests to be unverified", || {
             let agreement = json(seed, "/v1/agreement");
             assert_eq!(agreement["diverged"], json!([]));
-            [json!([unstated, json_member]), json!([json_member, unstated])]
+            [json!([previous, json_member]), json!([json_member, previous])]
                 .contains(&agreement["unverified"])
         });
     });
@@ -328,7 +318,7 @@ fn status_does_not_wait_for_a_hung_seed() {
     cluster.start_all();
     cluster.pause(2);
     let hung = format!("{} versions=unknown release=unknown (no answer within 1s)", cluster.address(2));
-    expect(cluster.path(), &["status"], 0, &["cluster version 8", &hung]);
+    expect(cluster.path(), &["status"], 0, &["cluster version 9", &hung]);
     cluster.resume(2);
 }
 

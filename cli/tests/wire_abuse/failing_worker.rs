@@ -1,6 +1,5 @@
 //! The outputs for a worker that declines its shards. A real member would end each pause, so a stub sends the record.
 
-use coterie_common::Version;
 use coterie_common::state::record::Record;
 use coterie_common::state::shard_group::{Candidacy, FailingCandidacies};
 use serde_json::{Value, json};
@@ -25,8 +24,7 @@ fn failing_worker_is_an_outage_alone_and_a_warning_beside_another() {
     let runtime = Runtime::new().unwrap();
     let mut member = runtime.block_on(async {
         let stub = StubPeer::start(&cluster);
-        let mut member =
-            stub.join(cluster.address(0), Version::LATEST, stub.joiner(None, tags(&[]))).await.unwrap();
+        let mut member = stub.join(cluster.address(0), stub.joiner(None, tags(&[]))).await.unwrap();
         assert_eq!(member.refused_items(Record::ShardGroups(candidacy(Vec::new()))).await, []);
         member
     });

@@ -14,7 +14,9 @@ use coterie_common::wire::message::{
     Cause, ClusterId, DeathReport, Joiner, JurorVote, LinkMessage, Registration, Rumor, RumorId,
     SessionMessage,
 };
-use coterie_common::{Address, Incarnation, MemberId, Message, RunId, SecretKey, Timestamp, Wire};
+use coterie_common::{
+    Address, Build, Incarnation, MemberId, Message, RunId, SecretKey, Timestamp, Version, Wire,
+};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
@@ -60,6 +62,10 @@ impl HostileMember {
                 Message::Session(SessionMessage::Cluster(cluster)) => cluster,
                 _ => None,
             };
+            session
+                .send_message(&Message::Versions(Build::own(Version::LATEST)), Wire::Native, me)
+                .await
+                .unwrap();
             send(&mut session, me, SessionMessage::Cluster(None)).await;
             let cluster = read_message(&mut session, named).await.unwrap().unwrap();
             let joiner = Joiner { token: Some(Box::new(token)), ..Joiner::new(me, run_id) };

@@ -154,19 +154,6 @@ async fn exceed_scope(member: &mut ScopedClient) {
     }
 }
 
-/// Sends updates beyond the scope on a session whose version has no scopes.
-async fn exceed_scope_on_old_session(member: &mut ScopedClient) {
-    let request = member.tag_update(tags(&[]));
-    let rejected = SessionMessage::TagsRejected { tags: tags(&[]), rejection: not_allowed(FIXED_TAG) };
-    assert_eq!(member.refusal_of(request).await, rejected);
-    let request = member.service_update(&["web"], true);
-    let rejected = SessionMessage::ServicesRejected { sequence: 1, rejection: not_allowed(OTHER_SERVICE) };
-    assert_eq!(member.refusal_of(request).await, rejected);
-    let request = member.campaign_update(&["cron"]);
-    let rejected = SessionMessage::CampaignsUpdated { sequence: 2, result: Err(not_allowed(OTHER_ELECTION)) };
-    assert_eq!(member.refusal_of(request).await, rejected);
-}
-
 #[test]
 fn hostile_member_cannot_leave_its_scope() {
     let mut cluster = TestCluster::form_secure_with(3, 1, &LONG_TIMEOUTS);
@@ -175,16 +162,15 @@ fn hostile_member_cannot_leave_its_scope() {
         let seed = cluster.address(0);
         let [first, second, third] = [(); 3].map(|()| StubPeer::start(&cluster));
         let valid = |stub: &StubPeer| stub.joiner(Some(&token), tags(&[]));
-        let mut member = first.join(seed, Version::LATEST, valid(&first)).await.unwrap();
+        let mut member = first.join(seed, valid(&first)).await.unwrap();
         // The seeds know the token now, which must not make them accept a changed copy.
         for (joiner, rejection) in invalid_joiners(&second, &token) {
-            assert_eq!(second.join(seed, Version::LATEST, joiner).await.err(), Some(rejection));
+            assert_eq!(second.join(seed, joiner).await.err(), Some(rejection));
         }
-        let mut old = second.join(seed, Version::FOURTH, valid(&second)).await.unwrap();
-        let rejection = third.join(seed, Version::LATEST, valid(&third)).await.err();
+        let other = second.join(seed, valid(&second)).await.unwrap();
+        let rejection = third.join(seed, valid(&third)).await.err();
         assert_eq!(rejection, Some(Quota::Members.exceeded("another member", 2)));
 
-        exceed_scope_on_old_session(&mut old).await;
         exceed_scope(&mut member).await;
         let allowed = [
             "election a-cron",
@@ -195,7 +181,7 @@ fn hostile_member_cannot_leave_its_scope() {
         ];
         for seed in cluster.seeds() {
             assert_eq!(holdings_at(&cluster, seed, member.id).await, allowed, "at seed {seed}");
-            assert_eq!(holdings_at(&cluster, seed, old.id).await, ["tag team=a"], "at seed {seed}");
+            assert_eq!(holdings_at(&cluster, seed, other.id).await, ["tag team=a"], "at seed {seed}");
         }
     });
     assert_no_panics(&mut cluster);
@@ -322,7 +308,7 @@ fn hostile_seed_cannot_free_a_member_from_its_scope() {
         forge_joins(&mut hostile, &stub, &token).await;
 
         let joiner = stub.joiner(Some(&token), tags(&[]));
-        let mut member = stub.join(leader, Version::LATEST, joiner).await.unwrap();
+        let mut member = stub.join(leader, joiner).await.unwrap();
         let request = ForwardedRequest::Own(member.tag_update(tags(&[("team", "b")])));
         assert_eq!(hostile.forward(leader, 0, request).await, Answer::Rejected(not_allowed(FIXED_TAG)));
         let requests = [

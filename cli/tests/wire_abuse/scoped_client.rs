@@ -50,25 +50,19 @@ impl StubPeer {
         Joiner { token: token.cloned().map(Box::new), tags, ..Joiner::new(self.address, run_id) }
     }
 
-    /// Opens a session that states `version` as its highest.
-    async fn connect(&self, seed: Address, version: Version) -> Framed {
+    async fn connect(&self, seed: Address) -> Framed {
         let name = seed.to_string();
         let stream = self.auth.dial_named(&name, Identity::Seed(&name), DEADLINE).await.unwrap();
         let mut session = Framed::new(stream, self.address);
-        session.send(Message::Versions(Build::own(version))).await;
+        session.send(Message::Versions(Build::own(Version::LATEST))).await;
         session.send(Message::Session(SessionMessage::Cluster(None))).await;
         read(&mut session, |message| matches!(message, SessionMessage::Cluster(Some(_))).then_some(())).await;
         session
     }
 
-    /// Registers as `joiner` on a new session of `version`.
-    pub(super) async fn join(
-        &self,
-        seed: Address,
-        version: Version,
-        joiner: Joiner,
-    ) -> Result<ScopedClient, Rejection> {
-        let mut session = self.connect(seed, version).await;
+    /// Registers as `joiner` on a new session.
+    pub(super) async fn join(&self, seed: Address, joiner: Joiner) -> Result<ScopedClient, Rejection> {
+        let mut session = self.connect(seed).await;
         session.send(Message::Session(SessionMessage::Register(joiner))).await;
         let registration = |message| match message {
             SessionMessage::Registered(registration) => Some(registration),
@@ -158,7 +152,7 @@ impl ScopedClient {
 
 /// Returns everything that `member` holds according to a linearizable read at `seed`, as sorted lines.
 pub(super) async fn holdings_at(cluster: &TestCluster, seed: usize, member: MemberId) -> Vec<String> {
-    let mut session = StubPeer::start(cluster).connect(cluster.address(seed), Version::LATEST).await;
+    let mut session = StubPeer::start(cluster).connect(cluster.address(seed)).await;
     let token = Some(read_token(&cluster.path().join("join.token")).unwrap());
     let credentials = Box::new(Credentials { member: None, token });
     session.send(Message::Session(SessionMessage::Authorize(credentials))).await;

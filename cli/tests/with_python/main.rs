@@ -36,7 +36,7 @@ fn every_command_and_route_works_with_python_members() {
     let mut fixture = Fixture::start();
 
     let member = fixture.new_member(Protocol::Latest, Some("python"));
-    let member = Expected { registered_port: Some(8_003), leads: Some("reports"), ..member };
+    let member = Expected { web_port: Some(8_003), leads: Some("reports"), ..member };
     let mut command = python(&Path::new(ROOT).join("clients/python"), &member);
     fixture.add_member(command.args(["python", "8003", "reports"]), member);
 

@@ -1,12 +1,11 @@
 """A member that prints each broadcast: `member.py ADDRESS [NAME PORT ELECTION]`. It runs until its stdin closes.
 
-With the optional arguments it has a `name` tag, campaigns, and registers the service `web` after the upgrade.
+With the optional arguments it has a `name` tag, campaigns, and registers the service `web`.
 """
 
 import os
 import sys
 import threading
-import time
 from pathlib import Path
 
 import coterie
@@ -22,14 +21,6 @@ def campaign(election):
         election.campaign().lost()
 
 
-def register(member, port):
-    while True:
-        try:
-            return member.register(coterie.ServiceInstance("web", port), timeout=None)
-        except coterie.UnsupportedError:
-            time.sleep(0.2)
-
-
 def run(address, name=None, port=None, election=None):
     seeds = Path("config.csv").read_text().splitlines()
     token = Path("join.token").read_text().strip()
@@ -37,7 +28,7 @@ def run(address, name=None, port=None, election=None):
     member = coterie.join(address, seeds=seeds, token=token, **options)
     threading.Thread(target=print_messages, args=[member.messages()], daemon=True).start()
     if name:
-        threading.Thread(target=register, args=[member, int(port)], daemon=True).start()
+        member.register(coterie.ServiceInstance("web", int(port)), timeout=None)
         campaign(member.election(election))
 
 

@@ -19,6 +19,9 @@ pub const LONG_TIMEOUTS: [&str; 2] = ["--failure-timeout", "4s"];
 /// [`LONG_TIMEOUTS`], so a busy machine could cause a suspicion. Without pings, only a broken link causes one.
 pub const NO_LINK_PINGS: [&str; 2] = ["--ping-interval", "1h"];
 
+/// The seed option that holds a new cluster at the previous release's version, so that a test can upgrade it.
+pub const OLDEST_VERSION: &str = "--max-cluster-version=8";
+
 /// Returns an address in 127/8 that no other test uses, in this process or in another one.
 pub fn unique_ip() -> IpAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -81,6 +84,24 @@ impl TestCluster {
     /// Starts a secure cluster and passes `options` to every node.
     pub fn form_secure_with(seeds: usize, peers: usize, options: &[&str]) -> Self {
         Self::form_secure_with_peer_args(seeds, peers, options, &[])
+    }
+
+    /// Starts a secure cluster without peers, whose version `coterie upgrade` can raise. Every node gets `options`.
+    pub fn form_secure_before_upgrade(seeds: usize, options: &[&str]) -> Self {
+        let mut cluster = Self::form_secure_with(seeds, 0, &[options, &[OLDEST_VERSION]].concat());
+        let layout = &mut cluster.cluster.layout;
+        layout.seed_args.retain(|arg| arg != OLDEST_VERSION);
+        layout.peer_args.retain(|arg| arg != OLDEST_VERSION);
+        for seed in cluster.seeds() {
+            cluster.stop(seed);
+            cluster.start(seed);
+        }
+        for seed in cluster.seeds() {
+            let mut check = command();
+            check.args(["seed", "--check", &cluster.address(seed).to_string()]).current_dir(cluster.path());
+            wait_until("the restarted seed", || check.output().expect("the program runs").status.success());
+        }
+        cluster
     }
 
     /// Like [`Self::form_secure_with`], but the peers broadcast their stdin and log each broadcast.

@@ -28,7 +28,7 @@ mod wait;
 use std::time::Duration;
 
 #[cfg(feature = "cluster")]
-pub use cluster::{LONG_TIMEOUTS, NO_LINK_PINGS, TestCluster, unique_ip};
+pub use cluster::{LONG_TIMEOUTS, NO_LINK_PINGS, OLDEST_VERSION, TestCluster, unique_ip};
 #[cfg(feature = "cluster")]
 pub use logs::ClusterLogs;
 #[cfg(feature = "cluster")]

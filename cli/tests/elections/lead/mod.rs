@@ -21,9 +21,7 @@ use coterie_local_cluster::directory::seed_list_path;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
 
-use crate::common::{
-    ClusterLogs, TestCluster, became_true, command, program, run, wait_for_success, wait_until,
-};
+use crate::common::{ClusterLogs, TestCluster, became_true, command, program, run, wait_until};
 
 /// Starts a grandchild, and prints the token and both process IDs. The grandchild ignores SIGTERM.
 const START: &str = "(trap '' TERM HUP USR1; exec sleep 100) & echo run $COTERIE_LEAD_TOKEN $$ $!";
@@ -370,7 +368,7 @@ fn command_inherits_the_open_file_limit_and_nohup() {
 
 #[test]
 fn lead_reports_why_it_cannot_run() {
-    let mut cluster = form(&["--max-cluster-version", "2"]);
+    let mut cluster = form(&[]);
     let fails = |cluster: &TestCluster, options: &[&str], program: &str, status: i32, cause: &str| {
         let mut wrapper = Wrapper::start(cluster, options, &[program]);
         assert_eq!(wrapper.status(), Some(status), "{}", wrapper.read("stderr"));
@@ -378,8 +376,6 @@ fn lead_reports_why_it_cannot_run() {
     };
     fails(&cluster, &[], "no-such-program", 2, "command not found");
     fails(&cluster, &[], "./stdout", 2, "not an executable file");
-    fails(&cluster, &[], "true", 1, "coterie upgrade");
-    fails(&cluster, &["--address", "127.0.0.1:0"], "true", 1, "cannot campaign in jobs: elections need");
     cluster.kill(0);
     fails(&cluster, &["--join-timeout", "100ms"], "true", 1, "no seed was reachable");
 
@@ -423,18 +419,4 @@ fn peer_campaigns_again_after_a_loss() {
     cluster.wait_for("the loss", mark, &[1], |_, e| e.event == "LEADERSHIP_ENDED");
     cluster.resume(0);
     wait_to_lead(&mut cluster, mark);
-}
-
-#[test]
-fn peer_retries_a_rejected_campaign() {
-    let mut cluster = TestCluster::prepare(1, 1, &["--max-cluster-version", "2"], &["--campaign", "a"]);
-    cluster.start_all();
-    wait_until("the warning", || cluster.stderr().contains("coterie upgrade"));
-    assert!(!cluster.stderr().contains("retrying later: bad_request"));
-    cluster.stop(0);
-    cluster.cluster.layout.seed_args.clear();
-    cluster.start(0);
-    let list = seed_list_path(cluster.path());
-    wait_for_success(&["upgrade", "--config", list.to_str().unwrap()]);
-    cluster.wait_for_all("LEADING", &[1]);
 }

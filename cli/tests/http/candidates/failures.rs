@@ -170,16 +170,14 @@ fn slow_pause_of_a_sole_worker_ends_and_restarts_the_count() {
 
 #[test]
 fn sole_failing_worker_retries_after_a_growing_pause() {
-    for version in ["5", "6"] {
-        let (_cluster, [peer]) = form(&["--max-cluster-version", version], &[]);
-        let (worker, line) = lead(peer, &group(1));
-        let mut last = fail(&worker, line);
-        for seconds in [1, 2] {
-            let next = worker.expect("leading");
-            assert!((next.at - last.at).as_secs() >= seconds, "version {version}");
-            assert_eq!(worker.release(&next.json), 204);
-            last = next;
-        }
+    let (_cluster, [peer]) = form(&[], &[]);
+    let (worker, line) = lead(peer, &group(1));
+    let mut last = fail(&worker, line);
+    for seconds in [1, 2] {
+        let next = worker.expect("leading");
+        assert!((next.at - last.at).as_secs() >= seconds);
+        assert_eq!(worker.release(&next.json), 204);
+        last = next;
     }
 }
 

@@ -227,11 +227,3 @@ fn assert_rejected(peer: SocketAddr, target: &str, cause: &str) {
     let (status, _, text) = http_request(peer, &format!("POST {target} HTTP/1.1"), "");
     assert!((status == 409 || text.contains(r#""reason":"rejected""#)) && text.contains(cause), "{text}");
 }
-
-#[test]
-fn http_candidate_in_an_older_cluster_asks_for_an_upgrade() {
-    for (version, targets) in [("2", &[ELECTION, &group(1)][..]), ("4", &[&group(1)])] {
-        let (_cluster, [peer]) = form(&["--max-cluster-version", version], &[]);
-        targets.iter().for_each(|target| assert_rejected(peer, target, "`coterie upgrade`"));
-    }
-}

@@ -72,8 +72,6 @@ fn library_catalog(member: &LocalMember) -> Shown {
 struct Fixture {
     cluster: TestCluster,
     seed_options: String,
-    /// Whether the cluster version has services and elections.
-    has_services: bool,
     /// A peer that only reads.
     reader: usize,
     survivor: usize,
@@ -82,18 +80,16 @@ struct Fixture {
 
 impl Fixture {
     /// Starts the seeds and the three peers, and waits until the first seed and the reader show all of them.
-    fn start(seeds: usize, seed_options: &str, has_services: bool) -> Self {
+    fn start(seeds: usize, seed_options: &str) -> Self {
         let cluster = TestCluster::prepare(seeds, 0, &[], &[]);
         let template = "{% for m in members %}{{ m.tags.name | default('') }} {% endfor %}\n\
                         {% for i in services.web %}{{ i.address }} {% endfor %}";
         fs::write(cluster.path().join("template"), template).unwrap();
         let seed_options = seed_options.to_owned();
-        let mut fixture = Fixture { cluster, seed_options, has_services, reader: 0, survivor: 0, ghost: 0 };
+        let mut fixture = Fixture { cluster, seed_options, reader: 0, survivor: 0, ghost: 0 };
         (0..seeds).for_each(|seed| fixture.start_node(seed));
-        let mut add = |name: &str, more: String| {
-            let more = if has_services { more } else { String::new() };
-            add_peer(&mut fixture.cluster, &format!("--tag name={name} {more}"))
-        };
+        let mut add =
+            |name: &str, more: String| add_peer(&mut fixture.cluster, &format!("--tag name={name} {more}"));
         let survivor = add("survivor", format!("--service web:{SURVIVOR_PORT}"));
         let ghost = add("ghost", format!("--service web:{GHOST_PORT} --campaign jobs"));
         let reader = fixture.add_reader();
@@ -178,22 +174,20 @@ impl Fixture {
         ];
         let is_seed = self.cluster.seeds().contains(&node);
         outputs.extend(is_seed.then(|| member("coterie members", command("members"))));
-        if self.has_services {
-            let records = query("web.service.coterie SRV");
-            let records = classify(records, &format!("1 1 {SURVIVOR_PORT} "), &format!("1 1 {GHOST_PORT} "));
-            outputs.extend([
-                ("DNS services", 0, records),
-                service("/v1/services", route("/v1/services")),
-                service("/v1/services/web", route("/v1/services/web")),
-                service("Prometheus", route("/v1/prometheus/targets")),
-                service("template services", file("rendered")),
-                leader("DNS leader", query("jobs.leader.coterie SRV"), "1 1 "),
-                leader("/v1/elections/jobs", route("/v1/elections/jobs"), ":"),
-                leader("/v1/elections", route("/v1/elections"), ":"),
-            ]);
-            outputs.extend(is_seed.then(|| service("coterie services", command("services"))));
-            outputs.extend(is_seed.then(|| leader("coterie elections", command("elections"), ":")));
-        }
+        let records = query("web.service.coterie SRV");
+        let records = classify(records, &format!("1 1 {SURVIVOR_PORT} "), &format!("1 1 {GHOST_PORT} "));
+        outputs.extend([
+            ("DNS services", 0, records),
+            service("/v1/services", route("/v1/services")),
+            service("/v1/services/web", route("/v1/services/web")),
+            service("Prometheus", route("/v1/prometheus/targets")),
+            service("template services", file("rendered")),
+            leader("DNS leader", query("jobs.leader.coterie SRV"), "1 1 "),
+            leader("/v1/elections/jobs", route("/v1/elections/jobs"), ":"),
+            leader("/v1/elections", route("/v1/elections"), ":"),
+        ]);
+        outputs.extend(is_seed.then(|| service("coterie services", command("services"))));
+        outputs.extend(is_seed.then(|| leader("coterie elections", command("elections"), ":")));
         outputs
     }
 
@@ -224,7 +218,7 @@ impl Fixture {
 
 #[test]
 fn outputs_match_the_manual_from_a_lost_quorum_to_a_recovery() {
-    let mut fixture = Fixture::start(3, "", true);
+    let mut fixture = Fixture::start(3, "");
     let Fixture { reader, ghost, .. } = fixture;
     let id = json(http_address(&fixture.cluster, 0), "/v1/seeds")["cluster"].as_str().unwrap().to_owned();
     let mark = fixture.cluster.mark();
@@ -258,7 +252,7 @@ fn outputs_match_the_manual_from_a_lost_quorum_to_a_recovery() {
 
 #[test]
 fn peer_with_a_lapsed_lease_does_not_name_itself_as_the_leader() {
-    let mut fixture = Fixture::start(1, "--lease 3s", true);
+    let mut fixture = Fixture::start(1, "--lease 3s");
     let runtime = Runtime::new().unwrap();
     let join =
         coterie::join(format!("{}:0", fixture.cluster.ip)).seeds([fixture.cluster.address(0).to_string()]);
@@ -286,7 +280,7 @@ fn peer_with_a_lapsed_lease_does_not_name_itself_as_the_leader() {
 ///
 /// Within the period, the seed restarts, a seed is added, two members start, and one dies.
 fn check_restore(mut fixture: Fixture, backup: &Path) {
-    let Fixture { reader, survivor, ghost, has_services, .. } = fixture;
+    let Fixture { reader, survivor, ghost, .. } = fixture;
     let runtime = Runtime::new().unwrap();
     let (ip, seed) = (fixture.cluster.ip, fixture.cluster.address(0).to_string());
     let join = || coterie::join(format!("{ip}:0")).seeds([seed.clone()]).into_future();
@@ -330,10 +324,7 @@ fn check_restore(mut fixture: Fixture, backup: &Path) {
             may_be_over() || (view == before && !has_joined),
             "{view} after {before}, joined: {has_joined}"
         );
-        assert!(
-            !has_services || catalog == Shown::Last || (catalog == Shown::Current && may_be_over()),
-            "{catalog:?}"
-        );
+        assert!(catalog == Shown::Last || (catalog == Shown::Current && may_be_over()), "{catalog:?}");
         waiting.retain(|(node, row)| {
             let wrong = fixture.deviations(*node, *row);
             let is_over = may_be_over() && wrong.iter().all(|it| it.2 == Shown::Current);
@@ -350,27 +341,13 @@ fn check_restore(mut fixture: Fixture, backup: &Path) {
     assert!(clusters.iter().all(|id| *id == clusters[0] && *id != before["cluster_id"]), "{clusters:?}");
     let joined = runtime.block_on(async { tokio::time::timeout(DEADLINE, joining).await });
     let joined = joined.unwrap().unwrap().unwrap();
-    if has_services {
-        assert_eq!(library_catalog(&joined), Shown::Current);
-        wait_until("the library's new catalog", || library_catalog(&library) == Shown::Current);
-    }
+    assert_eq!(library_catalog(&joined), Shown::Current);
+    wait_until("the library's new catalog", || library_catalog(&library) == Shown::Current);
 }
 
 #[test]
 fn outputs_match_the_manual_after_a_restore() {
-    let fixture = Fixture::start(1, "--lease 2s", true);
+    let fixture = Fixture::start(1, "--lease 2s");
     let backup = save(&fixture.cluster);
-    check_restore(fixture, &backup);
-}
-
-#[test]
-fn outputs_match_the_manual_after_a_restore_at_version_1() {
-    let mut fixture = Fixture::start(1, "--max-cluster-version 1", false);
-    // Only a seed that supports version 2 saves a backup.
-    let options = std::mem::take(&mut fixture.seed_options);
-    fixture.cluster.kill(0);
-    fixture.start_node(0);
-    let backup = save(&fixture.cluster);
-    fixture.seed_options = options;
     check_restore(fixture, &backup);
 }

@@ -1,4 +1,4 @@
-//! A cluster gains elections with `coterie upgrade`, and keeps them across a restart from a snapshot.
+//! An upgraded cluster keeps its version and its leaders across a restart from a snapshot.
 
 use std::path::Path;
 
@@ -14,7 +14,8 @@ use coterie_seed::raft::{self, Store};
 use coterie_seed::tokio_shell::{Options, start};
 
 use crate::common::{
-    ClusterLogs, DEADLINE, LONG_TIMEOUTS, POLL_INTERVAL, TestCluster, status, wait_for_success, wait_until,
+    ClusterLogs, DEADLINE, LONG_TIMEOUTS, OLDEST_VERSION, POLL_INTERVAL, TestCluster, status,
+    wait_for_success, wait_until,
 };
 
 /// Runs the only seed of a cluster in this process, and asks it for a snapshot. The
@@ -74,17 +75,17 @@ fn wait_for_leaders(address: Address) -> Leaders {
 
 #[test]
 fn upgraded_cluster_keeps_its_leader_across_restart_from_snapshot() {
-    let seed_options = [&LONG_TIMEOUTS[..], &["--max-cluster-version", "2"]].concat();
+    let seed_options = [&LONG_TIMEOUTS[..], &[OLDEST_VERSION]].concat();
     let mut cluster = TestCluster::prepare(1, 0, &seed_options, &["--messages", "0", "--campaign", "jobs"]);
     cluster.start_all();
     let seed = cluster.address(0);
-    wait_until("the bootstrap", || status(seed.socket()).contains("cluster version 2"));
+    wait_until("the bootstrap", || status(seed.socket()).contains("cluster version 8"));
     cluster.stop(0);
     cluster.cluster.layout.seed_args = LONG_TIMEOUTS.map(str::to_owned).into();
     cluster.start(0);
     let upgraded = wait_for_success(&["upgrade", "--seed", &seed.to_string()]);
     let upgraded = String::from_utf8(upgraded.stdout).unwrap();
-    assert!(upgraded.contains("from version 2 to version 8"), "{upgraded}");
+    assert!(upgraded.contains("from version 8 to version 9"), "{upgraded}");
 
     let leader = cluster.add_peer();
     cluster.wait_for_all("LEADING", &[leader]);
@@ -102,6 +103,7 @@ fn upgraded_cluster_keeps_its_leader_across_restart_from_snapshot() {
     assert_eq!(snapshot.as_ref(), Some(&before));
     cluster.start(0);
     assert_eq!(wait_for_leaders(seed), before);
+    assert!(status(seed.socket()).contains("cluster version 9"));
     assert!(cluster.whole_log(leader).iter().all(|event| event.event != "LEADERSHIP_ENDED"));
 
     cluster.kill(leader);
