@@ -4,7 +4,7 @@ use coterie_common::RejectReason;
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::wire::message::{SeedChange, SessionMessage};
 
-use crate::seed_client::{AnySeed, Attempts, print, require_version, wait_for_change};
+use crate::seed_client::{AnySeed, Attempts, print, wait_for_change};
 use crate::tokens::advice::SignedTokens;
 
 /// Changes the seed set of a running cluster, and prints the operator's next step.
@@ -33,7 +33,7 @@ pub(crate) async fn run(seed: AnySeed, mut change: SeedChange) -> Result<(), Fai
                 "every token of {address} that the seeds had not recorded has ended"
             ));
         }
-        // An insecure cluster has no tokens, and its seeds may be too old for the option.
+        // An insecure cluster has no tokens.
         SeedChange::RemoveKeepingTokens(_) => {
             request_change(&seed, &SeedChange::Remove(address.to_owned())).await?;
         }
@@ -62,7 +62,8 @@ async fn request_change(seed: &AnySeed, change: &SeedChange) -> Result<(), Failu
     let names = seed.addresses_for_change()?.into_iter().filter(|name| is_named || *name != target);
     let mut attempts = Attempts::new(seed, names.collect())?;
     while let Some(mut session) = attempts.next_session().await {
-        if let Err(failure) = require_version(&mut session, "--keep-tokens", change.version()).await {
+        // The round trip fails if the cluster's version is too old.
+        if let Err(failure) = session.round_trip().await {
             attempts.record(failure);
             continue;
         }

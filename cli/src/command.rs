@@ -196,7 +196,7 @@ pub enum Command {
     /// Show why a member died, or why anything else has changed
     ///
     /// For a service, an election, a shard group or the cluster, prints one line per event: its time, its epoch, its cause, and the actor if the seeds
-    /// know one. The history needs cluster version 6.
+    /// know one.
     ///
     /// Otherwise prints the timeline of a death: the first suspicion, the votes of the jurors (the peers asked to check the suspect), the
     /// ballot (the seeds' vote), each seed's probe result, and when each node learned of the death. Times are
@@ -257,7 +257,7 @@ pub enum Command {
     ///
     /// Sends the message to a seed, which passes it to one peer for broadcast. The command prints that peer's address
     /// when the peer has the message, and does not wait for delivery. It fails if the peer does not acknowledge the
-    /// message within 4 s; the peer may then still broadcast it. Release 0.2.0 and older use no acknowledgement.
+    /// message within 4 s; the peer may then still broadcast it.
     #[command(after_help = "Example:\n  coterie send hello")]
     Send {
         #[command(flatten)]
@@ -324,7 +324,7 @@ pub enum Command {
         address: String,
         /// Keep the seed's tokens valid if `coterie tokens` lists them; omit this if its key was stolen
         ///
-        /// The removed key cannot sign any further token. The option needs cluster version 8.
+        /// The removed key cannot sign any further token.
         #[arg(long, help_heading = "Security")]
         keep_tokens: bool,
         #[command(flatten)]
@@ -372,8 +372,8 @@ pub enum Command {
     ///
     /// The upgrade is permanent: afterwards a seed release that does not support the new version cannot be put back.
     /// The command exits with status 1, and names the seeds, while a seed is unreachable from this host or does not
-    /// support the version. Older members keep working and do not block the upgrade; the command lists them. If the
-    /// cluster already has the version, the command succeeds and changes nothing.
+    /// support the version. Members of the previous release keep working and do not block the upgrade; the command lists
+    /// them. If the cluster already has the version, the command succeeds and changes nothing.
     ///
     /// By default a seed accepts this request only from its own host (see the seed's --changes-from option). In a
     /// secure cluster the command also needs that seed's key file. A dry run checks neither. If the answer is lost, the
@@ -416,9 +416,9 @@ pub enum Command {
     /// fails within 5 seconds, the command still succeeds. With --to or on a terminal, it says so on stderr.
     ///
     /// A token without a scope lets its members do everything. With any option under Scope, it allows only what those
-    /// options name. A scoped token needs cluster version 5, and a read-only token needs seeds that support it.
+    /// options name.
     ///
-    /// The options under Operator create a token for a person or a job, which needs nodes of release 0.4.0.
+    /// The options under Operator create a token for a person or a job.
     #[command(
         after_help = "Example:\n  coterie token --key-file seed_10.0.0.1_5011.key --uses 6 --to join.token"
     )]
@@ -462,7 +462,7 @@ pub enum Command {
         /// Remove the member, but let its token admit other addresses
         ///
         /// No token admits the member's address for 10 minutes. A holder of the token can still join from another
-        /// address or port. Pass this option at every seed. It needs cluster version 4.
+        /// address or port. Pass this option at every seed.
         #[arg(long, conflicts_with = "token", help_heading = "Security")]
         keep_token: bool,
         #[command(flatten)]

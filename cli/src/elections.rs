@@ -9,8 +9,8 @@ use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::state::election::{InvalidName, check_name};
 use coterie_common::wire::message::{Failures, SeedStatus, SessionMessage};
-use coterie_common::{Campaign, Leaders, MemberId, Version, View, format_tags};
-use coterie_integrations::{ElectionJson, ElectionsJson, elections_unsupported};
+use coterie_common::{Campaign, Leaders, MemberId, View, format_tags};
+use coterie_integrations::{ElectionJson, ElectionsJson};
 
 use crate::seed_client::unconfirmed_warning;
 use crate::seed_client::{AnySeed, print};
@@ -51,19 +51,15 @@ struct Answer {
     leaders: Arc<Leaders>,
     failures: Failures,
     status: SeedStatus,
-    cluster_version: Version,
 }
 
 /// Prints the leaders that one seed knows.
 pub async fn elections(args: ElectionsArgs) -> Result<(), Failure> {
     let ElectionsArgs { name, seed, linearizable, format } = args;
-    let Answer { view, leaders, failures, status, cluster_version } =
+    let Answer { view, leaders, failures, status } =
         seed.query(async |session| fetch(session, linearizable).await).await?;
     if let Some(warning) = unconfirmed_warning(&status, "leaders") {
         diagnostics::print_line(&warning);
-    }
-    if let Some(reason) = elections_unsupported(cluster_version) {
-        return Err(Failure::running(reason));
     }
     let line = |name: &String| format_election(name, &leaders, &failures, &view);
     let names: BTreeSet<&String> = leaders.elections.keys().chain(&failures.stopped_elections).collect();
@@ -97,13 +93,7 @@ async fn fetch(mut session: Observer, linearizable: bool) -> Result<Answer, Fail
         _ => None,
     };
     let status = session.request(SessionMessage::StatusRequest, is_status).await?;
-    Ok(Answer {
-        view,
-        leaders: leaders.unwrap_or_default(),
-        failures: session.failures().clone(),
-        status,
-        cluster_version: session.cluster_version(),
-    })
+    Ok(Answer { view, leaders: leaders.unwrap_or_default(), failures: session.failures().clone(), status })
 }
 
 fn format_election(election: &str, leaders: &Leaders, failures: &Failures, view: &View) -> String {

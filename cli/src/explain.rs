@@ -100,6 +100,8 @@ pub async fn explain(
 async fn explain_death(seed: AnySeed, selector: DeathSelector, format: DeathFormat) -> Result<(), Failure> {
     let selector = selector.resolve_name(&seed).await?;
     let evidence = seed.query(async |mut session| {
+        // The pong precedes the view, and ends the session if the cluster's version is too old.
+        session.ping()?;
         let is_view = |message| match message {
             SessionMessage::Whole { roster, ended } => Some((roster, ended)),
             _ => None,

@@ -6,7 +6,7 @@ use coterie_common::history::{HistoryQuery, HistorySubject};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{Timestamp, check_catalog_name, state::election, state::shard_group};
-use coterie_integrations::{HistoryJson, history_unsupported, parse_time};
+use coterie_integrations::{HistoryJson, parse_time};
 
 use crate::member_name::{find_dead_member, resolve_member};
 use crate::seed_client::{AnySeed, print, staleness_warning};
@@ -90,7 +90,6 @@ pub(crate) async fn print_history(seed: &AnySeed, query: HistoryQuery, is_json: 
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
     }
-    let part = part.ok_or_else(|| Failure::running(history_unsupported()))?;
     let history = HistoryJson::new(part, status.stale_for.is_some());
     let output = if is_json {
         serde_json::to_string(&history).map_err(Failure::running)?

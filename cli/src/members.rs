@@ -27,8 +27,8 @@ pub struct MembersArgs {
     tags: Vec<(String, String)>,
     /// Also show each member's supported versions and release; queries every seed
     ///
-    /// In place of a value, `unstated` marks a release that states nothing and so supports only version 1, `json` a
-    /// member that uses the JSON protocol, and `unknown` a member on which no seed reports.
+    /// In place of a value, `json` marks a member that uses the JSON protocol, and `unknown` a member on which
+    /// no seed reports.
     #[arg(long, help_heading = "Output")]
     versions: bool,
     /// Output format
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(cell("@SUM(1)", "x"), r#""@SUM(1)"=x"#);
         assert_eq!(cell("a", "x;=1+1"), r#"a="x\u003b=1+1""#);
         assert_eq!(cell("a;", "1+1"), r#""a\u003b"=1+1"#);
-        let build = Build { release: "-1+1".to_owned(), ..Build::own(Version::FIRST) };
-        assert_eq!(build_cells(&NodeBuild::Stated(build)), ["stated", "'-1+1", "1", "1"]);
+        let build = Build { release: "-1+1".to_owned(), ..Build::own(Version::OLDEST) };
+        assert_eq!(build_cells(&NodeBuild::Stated(build)), ["stated", "'-1+1", "8", "8"]);
     }
 }

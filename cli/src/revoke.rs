@@ -8,9 +8,9 @@ use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Failure, diagnostics};
 use coterie_common::wire::message::{Revoked, SessionMessage};
-use coterie_common::{Feature, MemberId, RejectReason, Rejection, Version};
+use coterie_common::{MemberId, RejectReason, Rejection};
 
-use crate::seed_client::{AnySeed, find_member, find_own_seeds, print, require_version};
+use crate::seed_client::{AnySeed, find_member, find_own_seeds, print};
 use crate::tokens::advice::lockout;
 use crate::tokens::inventory::{FULL_WAIT, Inventory, SHORT_WAIT};
 use crate::tokens::listed::ListedToken;
@@ -58,20 +58,11 @@ fn renewal_notice(inventory: &Inventory, member: MemberId) -> Option<String> {
     let is_held =
         |it: &&ListedToken| !it.summary.is_revoked && it.summary.renewals.incoming.contains(&member.address);
     let token = inventory.tokens.iter().find(is_held)?;
-    let effect = if inventory.cluster_version.supports(Feature::WithdrawnTokens) {
-        format!(
-            "The revocation bars it for {}, but its holder can still read, and join at another address",
-            member.address
-        )
-    } else {
-        format!(
-            "Below cluster version {} the member rejoins with it, and revoking the member again revokes it for all holders",
-            Feature::WithdrawnTokens.version()
-        )
-    };
     Some(format!(
-        "the member also holds {}. {effect}. To revoke that token, run `coterie revoke --token-id {}`",
+        "the member also holds {}. The revocation bars it for {}, but its holder can still read, and join at another \
+         address. To revoke that token, run `coterie revoke --token-id {}`",
         token.label(),
+        member.address,
         token.summary.id
     ))
 }
@@ -137,7 +128,7 @@ async fn send_to_seeds(seed: &AnySeed, revoked: Revoked) -> Result<(), Failure> 
     for name in &names {
         let auth = seed.auth_for(name)?;
         find_own_seeds(&auth, names.clone()).await;
-        let mut session = match open(&auth, name, revoked.version()).await {
+        let mut session = match open(&auth, name).await {
             Ok(session) => session,
             Err(failure) => {
                 progress.errors.push(failure);
@@ -167,10 +158,10 @@ async fn send_to_seeds(seed: &AnySeed, revoked: Revoked) -> Result<(), Failure> 
     Err(Failure::running(progress.shortfall()))
 }
 
-/// Opens a session with a seed that can decode a request of `version`.
-async fn open(auth: &Authenticator, name: &str, version: Version) -> Result<Observer, Failure> {
+/// Opens a session with a seed. The round trip fails if the cluster's version is too old.
+async fn open(auth: &Authenticator, name: &str) -> Result<Observer, Failure> {
     let mut session = Observer::open(auth, name).await?;
-    require_version(&mut session, "--keep-token", version).await?;
+    session.round_trip().await?;
     Ok(session)
 }
 

@@ -26,7 +26,7 @@ use coterie_common::net::seed_source::{SeedSource, read_bounded};
 use coterie_common::net::token_file::LastToken;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::wire::message::{Credentials, Roster, SeedStatus, SessionMessage};
-use coterie_common::{Address, Member, Rejection, SeedKey, Token, Version};
+use coterie_common::{Address, Member, Rejection, SeedKey, Token};
 use tokio::time::timeout;
 
 use crate::config_directory::{self, JOIN_TOKEN, OPERATOR_TOKEN, token_beside};
@@ -367,6 +367,11 @@ pub(crate) fn unconfirmed_warning(status: &SeedStatus, holders: &str) -> Option<
 pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
     let mut attempts = Attempts::new(&seed, seed.addresses()?)?;
     while let Some(mut session) = attempts.next_session().await {
+        // The round trip fails if the cluster's version is too old.
+        if let Err(failure) = session.round_trip().await {
+            attempts.record(failure);
+            continue;
+        }
         let via = session.me().to_string();
         let request = SessionMessage::Broadcast { content: text.clone().into(), via };
         let is_result = |message| match message {
@@ -380,25 +385,6 @@ pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
         }
     }
     Err(attempts.into_error().unwrap_or_else(no_seed))
-}
-
-/// Fails unless the seed can decode a request of `version`, which `option` causes.
-pub(crate) async fn require_version(
-    session: &mut Observer,
-    option: &str,
-    version: Version,
-) -> Result<(), Failure> {
-    if version > Version::FIRST {
-        // The seed states its versions before its first answer.
-        session.status().await?;
-        if !session.supports(version) {
-            return Err(session.failure(&format!(
-                "{option} needs cluster version {version}, which this seed does not support; install a newer \
-                 release on the seeds and run `coterie upgrade`"
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// Waits for the answer for as long as a seed may take to find a leader. Prints a notice after `WAIT_NOTICE_AFTER`.

@@ -1,6 +1,5 @@
 //! `coterie status --format seed-list`: prints the seeds and keys that the log has, as a seed list file.
 
-use coterie_common::Feature;
 use coterie_common::identity::seed_list::split_host_port;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
@@ -12,11 +11,6 @@ use crate::seed_client::{print, staleness_warning};
 pub(crate) async fn print_seed_list(status: &SeedStatus, session: &mut Observer) -> Result<(), Failure> {
     if status.cluster.is_none() {
         return Err(session.failure("has not joined a cluster yet"));
-    }
-    if !session.supports(Feature::SeedListExport) {
-        return Err(session.failure(
-            "cannot list the keys of the seeds; it runs an older release, or has --max-cluster-version",
-        ));
     }
     if let Some(warning) = staleness_warning(status) {
         diagnostics::print_line(&warning);

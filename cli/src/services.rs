@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use coterie_common::base::log_event::{Value, quoted};
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::{Endpoint, Feature, Health, MemberId, View, check_catalog_name, format_tags};
+use coterie_common::{Endpoint, Health, MemberId, View, check_catalog_name, format_tags};
 use coterie_integrations::ServicesJson;
 
 use crate::members::{FORMULA_STARTS, csv_text, tags_cell};
@@ -48,15 +48,9 @@ fn parse_name(name: &str) -> Result<String, String> {
 /// Prints the instances that one seed knows.
 pub async fn services(args: ServicesArgs) -> Result<(), Failure> {
     let ServicesArgs { name, seed, linearizable, format, details } = args;
-    let Snapshot { roster, catalog, status, cluster_version, .. } = fetch(&seed, linearizable).await?;
+    let Snapshot { roster, catalog, status, .. } = fetch(&seed, linearizable).await?;
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
-    }
-    if !cluster_version.supports(Feature::Services) {
-        return Err(Failure::running(format!(
-            "services need cluster version {}, but the cluster is at version {cluster_version}; run `coterie upgrade`",
-            Feature::Services.version()
-        )));
     }
     let view = roster.view();
     let names =

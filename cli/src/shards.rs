@@ -13,9 +13,7 @@ use coterie_common::state::shard_group::{
 };
 use coterie_common::wire::message::{Failures, SessionMessage};
 use coterie_common::{MemberId, View};
-use coterie_integrations::{
-    ShardGroupJson, ShardGroupsJson, ShardOwnersJson, ShardSelection, shard_groups_unsupported,
-};
+use coterie_integrations::{ShardGroupJson, ShardGroupsJson, ShardOwnersJson, ShardSelection};
 use serde::Serialize;
 
 use crate::elections::format_name_tag;
@@ -95,7 +93,7 @@ pub async fn shards(args: ShardsArgs) -> Result<(), Failure> {
     print(&output).map(drop)
 }
 
-/// Returns the view, the failures and the result of `read` from the first seed that serves all. Fails if the cluster is too old.
+/// Returns the view, the failures and the result of `read` from the first seed that serves all.
 async fn fetch<T>(
     seed: &AnySeed,
     linearizable: bool,
@@ -103,17 +101,14 @@ async fn fetch<T>(
 ) -> Result<(View, Failures, T), Failure> {
     let query = async |mut session| {
         let snapshot = observe(&mut session, linearizable).await?;
-        let answer = match shard_groups_unsupported(snapshot.cluster_version) {
-            Some(reason) => Err(Failure::running(reason)),
-            None => Ok(read(&mut session).await?),
-        };
+        let answer = read(&mut session).await?;
         Ok((snapshot, session.failures().clone(), answer))
     };
     let (snapshot, failures, answer) = seed.query(query).await?;
     if let Some(warning) = unconfirmed_warning(&snapshot.status, "owners") {
         diagnostics::print_line(&warning);
     }
-    Ok((snapshot.roster.view(), failures, answer?))
+    Ok((snapshot.roster.view(), failures, answer))
 }
 
 /// Returns the first push of the topic of `group`.

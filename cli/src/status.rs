@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
-use coterie_common::Feature;
 use coterie_common::health::problems::GroupState;
 use coterie_common::health::problems::{ElectionState, ProblemList, Workload};
 use coterie_common::net::Failure;
@@ -54,9 +53,8 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
         return check_leader(&status, require_leader);
     }
     let outages = session.outages().clone();
-    let capacity = session.capacity().await.ok().flatten();
-    let has_list = matches!(format, StatusFormat::Text) && session.supports(Feature::Problems);
-    let list = if has_list {
+    let capacity = session.capacity().await.ok();
+    let list = if matches!(format, StatusFormat::Text) {
         request_problems(&mut session).await.unwrap_or_default()
     } else {
         ProblemList::default()
@@ -199,7 +197,7 @@ fn print_counters(status: &SeedStatus, explains: bool) -> Result<(), Failure> {
 fn describe_capacity(capacity: &Capacity) -> String {
     let amounts: Vec<String> =
         capacity.resources.iter().map(|it| format!("{}={}/{}", it.name, it.used, it.limit)).collect();
-    format!("capacity: {}{}", amounts.join(" "), if capacity.has_large_views { " (large views)" } else { "" })
+    format!("capacity: {}", amounts.join(" "))
 }
 
 fn capacity_json(capacity: &Capacity) -> Value {

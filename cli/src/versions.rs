@@ -5,13 +5,11 @@ use std::time::Duration;
 use clap::Args;
 use coterie_common::net::observer::ANSWER_TIME_MAX;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::state::record::cluster_too_old;
 use coterie_common::wire::message::{ClusterId, SeedStatus, SessionMessage};
-use coterie_common::{Build, Member, RejectReason, Version};
+use coterie_common::{Member, RejectReason, Version};
 use coterie_integrations::{NodeBuild, SurveyScope, VersionSurvey};
 
 use crate::seed_client::{AnySeed, Attempts, no_seed, print, wait_for_change};
-use crate::snapshot::fetch;
 
 /// How long `coterie status` waits for the seeds' versions. It is short, because operators run the command when seeds
 /// hang.
@@ -28,14 +26,11 @@ pub struct UpgradeArgs {
         long,
         value_name = "VERSION",
         default_value_t = Version::LATEST.0,
-        value_parser = clap::value_parser!(u8).range(i64::from(Version::FIRST.0)..),
+        value_parser = clap::value_parser!(u8).range(1..),
         help_heading = "Upgrades"
     )]
     to: u8,
-    /// Raise the limits of the view and the catalog instead of the version; permanent
-    ///
-    /// Needs cluster version 5. The seeds then reject Rust members and commands older than release 0.2.0. The command is
-    /// refused while such a member exists.
+    /// Change nothing; the seeds enable large views by themselves
     #[arg(long, conflicts_with = "to", help_heading = "Upgrades")]
     large_views: bool,
     /// Check the seeds and list the older members, but change nothing
@@ -54,7 +49,10 @@ pub async fn upgrade(args: UpgradeArgs) -> Result<(), Failure> {
         return Err(Failure::running(format!("{}: has not joined a cluster yet", status.seed)));
     }
     if large_views {
-        return enable_large_views(&seed, &status, dry_run).await;
+        return print(
+            "nothing was changed; seeds of release 0.6.0 or later enable large views by themselves",
+        )
+        .map(drop);
     }
     let survey = survey_all(&seed, &status).await?;
     match survey.cluster_version {
@@ -75,7 +73,7 @@ pub async fn upgrade(args: UpgradeArgs) -> Result<(), Failure> {
                      after the upgrade, {releases} can no longer be put back"
                 )
             } else {
-                let version = request_upgrade(&seed, status.cluster, SessionMessage::Upgrade(target)).await?;
+                let version = request_upgrade(&seed, status.cluster, target).await?;
                 format!(
                     "upgraded the cluster from version {current} to version {version}\n\
                      {releases} can no longer be put back"
@@ -87,47 +85,12 @@ pub async fn upgrade(args: UpgradeArgs) -> Result<(), Failure> {
     match seed.members().await {
         Ok((roster, _)) => {
             let members = roster.members.iter().map(|(member, _)| (&**member, survey.member(member)));
-            for line in describe_older_members(&members.collect::<Vec<_>>(), target, "they keep working") {
+            for line in describe_older_members(&members.collect::<Vec<_>>(), target) {
                 print(&line)?;
             }
         }
         Err(failure) => diagnostics::print_line(&format!("cannot list the members: {failure}")),
     }
-    Ok(())
-}
-
-/// Enables large views, unless a member may be unable to receive them.
-async fn enable_large_views(seed: &AnySeed, status: &SeedStatus, dry_run: bool) -> Result<(), Failure> {
-    const CONSEQUENCE: &str = "the seeds reject Rust members and commands older than release 0.2.0";
-    let request = SessionMessage::EnableLargeViews;
-    let needed = request.version();
-    let (_, mut session) = seed.status_with_session().await?;
-    if session.capacity().await?.is_some_and(|capacity| capacity.has_large_views) {
-        return print("the cluster already has large views").map(drop);
-    }
-    // A stale view could lack an older member.
-    let roster = fetch(seed, true).await?.roster;
-    let survey = survey_all(seed, status).await?;
-    check_seeds(&survey, needed)?;
-    let current = survey.cluster_version.unwrap_or_default();
-    if current < needed {
-        return Err(Failure::running(cluster_too_old("large views", needed, current).detail));
-    }
-    let members: Vec<_> =
-        roster.members.iter().map(|(member, _)| (&**member, survey.member(member))).collect();
-    let obstacles = describe_older_members(&members, needed, "they cannot receive large views");
-    if !obstacles.is_empty() {
-        print(&obstacles.join("\n"))?;
-        return Err(Failure::running(format!(
-            "large views need every Rust member to support version {needed}; upgrade or stop the listed members, and retry"
-        )));
-    }
-    print(&if dry_run {
-        format!("dry run: every member can receive large views\nonce they are enabled, {CONSEQUENCE}")
-    } else {
-        request_upgrade(seed, status.cluster, request).await?;
-        format!("enabled large views\nfrom now on, {CONSEQUENCE}")
-    })?;
     Ok(())
 }
 
@@ -155,19 +118,16 @@ fn check_seeds(survey: &VersionSurvey, target: Version) -> Result<(), Failure> {
 async fn request_upgrade(
     seed: &AnySeed,
     cluster: Option<ClusterId>,
-    request: SessionMessage,
+    target: Version,
 ) -> Result<Version, Failure> {
     let mut attempts = Attempts::new(seed, seed.addresses_for_change()?)?;
     while let Some(mut session) = attempts.next_session().await {
-        // The survey may be out of date, and the seed list may name a seed that the survey did not cover.
+        // The seed list may name a seed that the survey did not cover.
         let failure = match session.status().await {
             Err(failure) => failure,
             Ok(status) if status.cluster != cluster => session.failure("not in this cluster"),
-            Ok(_) if !session.supports(request.version()) => {
-                session.failure(&format!("supports only version {}", Build::versions_of(session.build())))
-            }
             Ok(_) => {
-                session.send(request.clone());
+                session.send(SessionMessage::Upgrade(target));
                 let is_answer = |message| match message {
                     SessionMessage::Upgraded(answer) => Some(answer),
                     _ => None,
@@ -186,7 +146,7 @@ async fn request_upgrade(
 }
 
 /// Returns the lines that list the native members that do not support `target`, and those whose versions are unknown.
-fn describe_older_members(members: &[(&Member, &NodeBuild)], target: Version, outcome: &str) -> Vec<String> {
+fn describe_older_members(members: &[(&Member, &NodeBuild)], target: Version) -> Vec<String> {
     let list = |title: String, is_listed: &dyn Fn(&NodeBuild) -> bool| {
         let listed: Vec<_> = members.iter().filter(|(_, build)| is_listed(build)).collect();
         let count = listed.len();
@@ -198,7 +158,7 @@ fn describe_older_members(members: &[(&Member, &NodeBuild)], target: Version, ou
         head.into_iter().chain(listed.into_iter().take(LISTED_MAX).map(line)).chain(rest).collect::<Vec<_>>()
     };
     let is_older = |build: &NodeBuild| build.versions().is_some_and(|versions| versions.max < target);
-    let older = list(format!("members that do not support version {target} ({outcome})"), &is_older);
+    let older = list(format!("members that do not support version {target} (they keep working)"), &is_older);
     let unknown = list("members on which no seed reports".to_owned(), &|build| *build == NodeBuild::Unknown);
     [older, unknown].concat()
 }
@@ -209,7 +169,7 @@ pub(crate) async fn survey_all(seed: &AnySeed, status: &SeedStatus) -> Result<Ve
     Ok(VersionSurvey::take(&auth, status, SurveyScope::SeedsAndMembers, ANSWER_TIME_MAX).await)
 }
 
-/// Formats a build as `versions=1-2 release=0.1.1`. A missing value shows the reason, such as `unstated`.
+/// Formats a build as `versions=8-9 release=0.6.0`. A missing value shows the reason, such as `unknown`.
 pub(crate) fn describe(build: &NodeBuild) -> String {
     let versions = build.versions().map_or_else(|| build.kind().to_owned(), |versions| versions.to_string());
     format!("versions={versions} release={}", build.release().unwrap_or(build.kind()))
@@ -242,6 +202,10 @@ mod tests {
 
     use super::*;
 
+    fn older() -> NodeBuild {
+        NodeBuild::Stated(Build { release: "0.5.0".to_owned(), ..Build::own(Version::OLDEST) })
+    }
+
     fn describe_members(builds: &[NodeBuild]) -> Vec<String> {
         let member = |port: u16| Member {
             id: MemberId { address: Address::new([10, 0, 0, 1].into(), port), incarnation: Incarnation(1) },
@@ -251,21 +215,17 @@ mod tests {
             updated: Epoch(1),
         };
         let members: Vec<Member> = (1..).take(builds.len()).map(member).collect();
-        describe_older_members(
-            &members.iter().zip(builds).collect::<Vec<_>>(),
-            Version::SECOND,
-            "they keep working",
-        )
+        describe_older_members(&members.iter().zip(builds).collect::<Vec<_>>(), Version::LATEST)
     }
 
     #[test]
     fn upgrade_lists_only_older_and_unknown_members() {
-        let current = NodeBuild::Stated(Build::own(Version::SECOND));
+        let current = NodeBuild::Stated(Build::own(Version::LATEST));
         assert_eq!(
-            describe_members(&[current, NodeBuild::Json, NodeBuild::Unknown, NodeBuild::Unstated]),
+            describe_members(&[current, NodeBuild::Json, NodeBuild::Unknown, older()]),
             [
-                "members that do not support version 2 (they keep working): 1",
-                "  10.0.0.1:4 versions=1 release=unstated",
+                "members that do not support version 9 (they keep working): 1",
+                "  10.0.0.1:4 versions=8 release=0.5.0",
                 "members on which no seed reports: 1",
                 "  10.0.0.1:3 versions=unknown release=unknown",
             ]
@@ -274,8 +234,8 @@ mod tests {
 
     #[test]
     fn upgrade_bounds_the_list_of_members() {
-        assert_eq!(describe_members(&vec![NodeBuild::Unstated; LISTED_MAX]).len(), 1 + LISTED_MAX);
-        let lines = describe_members(&vec![NodeBuild::Unstated; LISTED_MAX + 5]);
+        assert_eq!(describe_members(&vec![older(); LISTED_MAX]).len(), 1 + LISTED_MAX);
+        let lines = describe_members(&vec![older(); LISTED_MAX + 5]);
         assert!(lines[0].ends_with(": 25"), "{lines:?}");
         assert_eq!(lines[1 + LISTED_MAX..], ["  and 5 more; `coterie members --versions` lists all"]);
     }

@@ -63,6 +63,8 @@ async fn follow(
     clock: &Clock,
     end: Option<Instant>,
 ) -> Result<(), Failure> {
+    // The pong precedes the view, and ends the session if the cluster's version is too old.
+    session.ping()?;
     session.send(SessionMessage::Cluster(None));
     session.send(SessionMessage::Observe { linearizable: false });
     session.send(SessionMessage::StatusRequest);

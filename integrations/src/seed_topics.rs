@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use coterie_common::base::limits::SUBSCRIPTIONS_MAX;
 use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::state::record::{Topic, TopicState, seeds_too_old};
+use coterie_common::state::record::{Topic, TopicState};
 use coterie_common::wire::message::SessionMessage;
 use coterie_common::{RejectReason, Rejection};
 use tokio::sync::{Notify, watch};
@@ -85,8 +85,6 @@ impl Watched {
     /// Publishes the seed's pushes until no topic has a watcher.
     async fn follow_session(&self, auth: &Authenticator, seed: &str) -> Result<(), Failure> {
         let mut session = Observer::open(auth, seed).await?;
-        // The seed states its versions before this answer.
-        session.status().await?;
         while self.update_subscriptions(&session) {
             tokio::select! {
                 message = session.next() => self.handle_message(message?),
@@ -107,14 +105,8 @@ impl Watched {
         }
         for (topic, subscription) in topics.iter_mut().filter(|(_, subscription)| !subscription.is_requested)
         {
-            if session.supports(topic.kind.version()) {
-                (subscription.is_requested, subscription.state) = (true, None);
-                session.send(SessionMessage::Subscribe(topic.clone()));
-            } else {
-                subscription
-                    .known
-                    .send_replace(Some(Err(seeds_too_old(topic.kind.name(), topic.kind.version()))));
-            }
+            (subscription.is_requested, subscription.state) = (true, None);
+            session.send(SessionMessage::Subscribe(topic.clone()));
         }
         !topics.is_empty()
     }

@@ -169,13 +169,8 @@ async fn query_seed(
     Ok((NodeBuild::of(session.build()), session.cluster_version(), reports))
 }
 
-/// Requests the reports of the members that have sessions with a seed. A seed of the first version has none.
-///
-/// The seed must have answered an earlier request on `session`, because its versions are unknown until then.
+/// Requests the reports of the members that have sessions with a seed.
 pub(crate) async fn request_reports(session: &mut Observer) -> Result<Vec<MemberReport>, Failure> {
-    if !session.supports(SessionMessage::ReportsRequest.version()) {
-        return Ok(Vec::new());
-    }
     let part = |message| match message {
         SessionMessage::Reports(part) => Some(part),
         _ => None,

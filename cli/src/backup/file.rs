@@ -177,7 +177,7 @@ mod tests {
             (seal(FORMAT + 1, b""), "has format 2"),
             (seal(FORMAT, b""), "is invalid"),
             (seal(FORMAT, &body(Version(200))), "has cluster version 200"),
-            (seal(FORMAT, &body(Version::FIRST)), "holds no cluster"),
+            (seal(FORMAT, &body(Version::OLDEST)), "holds no cluster"),
             ([MAGIC.as_slice(), &vec![0; BACKUP_BYTES_MAX]].concat(), "larger than the limit"),
         ] {
             let error = decode(&bytes).unwrap_err();

@@ -13,7 +13,7 @@ pub fn parse(input: &[u8]) -> impl Iterator<Item = Registry> {
         saved_at: Timestamp::default(),
         seed: String::new(),
         is_stale: false,
-        version: Version::FIRST,
+        version: Version::OLDEST,
     };
     let files = [input.to_vec(), seal(FORMAT, input), seal(FORMAT, &to_bytes(&(origin, input)))];
     files.into_iter().filter_map(|file| decode(&file).ok()).map(|backup| {

@@ -11,7 +11,6 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use coterie_common::Feature;
 use coterie_common::base::clock::wall;
 use coterie_common::base::limits::{BACKUP_BYTES_MAX, REGISTRATION_TIME_MAX};
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
@@ -100,12 +99,6 @@ async fn save(seed: &AnySeed, file: &Path, is_stale: bool) -> Result<(), Failure
 /// Requests a snapshot of the seed's registry.
 async fn fetch(mut session: Observer, is_stale: bool) -> Result<(Origin, Vec<u8>), Failure> {
     let status = session.status().await?;
-    if !session.supports(Feature::Backups) {
-        return Err(session.failure(
-            "this seed supports only cluster version 1, so it cannot send a backup; run a newer release on one \
-             seed, without --max-cluster-version 1, and ask that seed",
-        ));
-    }
     session.send(SessionMessage::BackupRequest { linearizable: !is_stale });
     let mut snapshot = Vec::new();
     let is_complete = |message| match message {

@@ -82,11 +82,6 @@ impl RestoreArgs {
         }
         if !registry.lease().is_zero() {
             print(&format!("the seed admits no member for {:?} after it starts", registry.lease()))?;
-            if registry.version() == coterie_common::Version::FIRST {
-                print(
-                    "a seed of release 0.1.0 does not wait; if you run one, wait that long before you start it",
-                )?;
-            }
         }
         print("keep every seed of the former cluster stopped until you have emptied its data directory")?;
         print(&format!(

@@ -72,7 +72,7 @@ pub(super) async fn drain(
     }
     for (member, answer) in answers.into_iter().rev() {
         let moved = async {
-            let campaigns = answer?.unwrap_or_default();
+            let campaigns = answer?;
             if is_undo {
                 return Ok(());
             }

@@ -95,24 +95,14 @@ pub async fn drain(
     let shards = if undo { None } else { Some(OwnedShards::read(&seed, member.id).await?) };
     let campaigns = requester.drain(&member, &request).await?;
     let clock = Clock::start();
-    match campaigns {
-        _ if undo => {}
-        Some(campaigns) if resign => {
-            wait_for_successors(&seed, member.id, &campaigns, &clock, timeout).await?;
-        }
-        Some(campaigns) if campaigns.is_empty() => {}
-        Some(campaigns) => {
-            let state = |(election, leads): (&String, &bool)| {
-                format!("{election} ({})", if *leads { "leading" } else { "waiting" })
-            };
-            let list = campaigns.iter().map(state).collect::<Vec<_>>().join(", ");
-            print_line(&format!("the drain leaves these campaigns alone: {list}; --resign moves them"));
-        }
-        None => {
-            print_line(
-                "the drain leaves the member's campaigns alone; `coterie elections` shows the leaders",
-            );
-        }
+    if resign {
+        wait_for_successors(&seed, member.id, &campaigns, &clock, timeout).await?;
+    } else if !campaigns.is_empty() {
+        let state = |(election, leads): (&String, &bool)| {
+            format!("{election} ({})", if *leads { "leading" } else { "waiting" })
+        };
+        let list = campaigns.iter().map(state).collect::<Vec<_>>().join(", ");
+        print_line(&format!("the drain leaves these campaigns alone: {list}; --resign moves them"));
     }
     match shards {
         Some(shards) => shards.wait_until_moved(&seed, &clock, timeout).await,

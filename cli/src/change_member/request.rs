@@ -1,4 +1,4 @@
-//! Sends one change to a member, in the form that its release accepts.
+//! Sends one change to a member.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,12 +15,10 @@ use coterie_common::wire::message::{
     ChangeMessage, ChangeRequest, CloseReason, LinkMessage, MemberChange, OperatorMessage, Permit,
     PermitSubject, SeedStatus, SessionMessage, TagEdits,
 };
-use coterie_common::{Address, Feature, Member, Message, SeedKey, Token, Version, Wire};
-use coterie_integrations::VersionSurvey;
+use coterie_common::{Address, Member, Message, SeedKey, Token, Wire};
 use tokio::time::timeout;
 
 use crate::seed_client::{AnySeed, print};
-use crate::versions::survey_all;
 
 /// How long the command waits for an answer. A member needs at most 3 s for DNS lookups and 10 s for the commit.
 const RESULT_TIME_MAX: Duration = Duration::from_secs(15);
@@ -34,12 +32,12 @@ pub(super) type Campaigns = BTreeMap<String, bool>;
 /// What a member has reported with a committed change.
 #[derive(Default)]
 struct Report {
-    campaigns: Option<Campaigns>,
+    campaigns: Campaigns,
     /// Why a restart would undo the change.
     not_saved: Option<String>,
 }
 
-/// The operator's credentials, and the members' versions.
+/// The operator's credentials.
 pub(super) struct Requester<'a> {
     seed: &'a AnySeed,
     /// The seed that has served the view.
@@ -48,7 +46,6 @@ pub(super) struct Requester<'a> {
     token: Option<Token>,
     /// A seed's key, with a token that only names the operator. The command then signs the permit itself.
     named_key: Option<(SeedKey, Token)>,
-    survey: VersionSurvey,
 }
 
 impl<'a> Requester<'a> {
@@ -68,16 +65,11 @@ impl<'a> Requester<'a> {
             print_line(&format!("the records will not name the token's holder: {failure}"));
             named_key = None;
         }
-        let survey = survey_all(seed, status).await?;
-        Ok(Requester { seed, seed_name: &status.seed, token, named_key, survey })
+        Ok(Requester { seed, seed_name: &status.seed, token, named_key })
     }
 
-    /// Starts or ends a drain, and prints the result. Returns the member's campaigns if it has listed them.
-    pub(super) async fn drain(
-        &self,
-        member: &Member,
-        request: &ChangeRequest,
-    ) -> Result<Option<Campaigns>, Failure> {
+    /// Starts or ends a drain, and prints the result. Returns the member's campaigns, which only the start of a drain lists.
+    pub(super) async fn drain(&self, member: &Member, request: &ChangeRequest) -> Result<Campaigns, Failure> {
         let address = member.id.address;
         let report = self.send(member, request.clone()).await.map_err(|problem| failure(member, &problem))?;
         let is_undo = request.change == MemberChange::Draining(false);
@@ -98,41 +90,21 @@ impl<'a> Requester<'a> {
         Ok(())
     }
 
-    /// Returns the version in which to send `change`. An older member closes the connection, and logs a warning, if it
-    /// cannot decode the request.
-    fn choose_version(&self, member: &Member, change: &MemberChange) -> Result<Version, String> {
-        let (needed, feature) = match change {
-            _ if member.wire == Wire::Json => return Err(OWN_PROGRAM.to_owned()),
-            _ if self.token.is_some() => (
-                Feature::Operators.version(),
-                "use a seed's key and no --token-file, because an operator's token needs a member of release 0.4.0",
-            ),
-            MemberChange::Drain { resigns: true } => {
-                (Feature::ResigningDrains.version(), "--resign needs a member of release 0.2.0")
-            }
-            _ => (Version::FIRST, ""),
-        };
-        match self.survey.member(member).versions().map(|versions| versions.max) {
-            Some(stated) if stated < needed => Err(format!("{feature} or later; nothing was changed")),
-            stated => Ok(stated
-                .unwrap_or(needed)
-                .clamp(Feature::MemberChanges.version(), Feature::Operators.version())),
-        }
-    }
-
     /// Sends `request` to `member`, and waits for the commit.
     async fn send(&self, member: &Member, mut request: ChangeRequest) -> Result<Report, String> {
         let address = member.id.address;
-        let version = self.choose_version(member, &request.change)?;
+        if member.wire == Wire::Json {
+            return Err(OWN_PROGRAM.to_owned());
+        }
         let auth = self.seed.auth_for(self.seed_name).map_err(|failure| failure.to_string())?;
         let identity = Identity::Member(address, member.life, member.wire);
         let reached_at = address_of_member(&auth, address, member.wire).await;
         let dialled = auth.dial_named(&reached_at.to_string(), identity, ANSWER_TIME_MAX).await;
         let mut stream =
             dialled.map_err(|problem| format!("{problem}; this host must reach the member's port"))?;
-        let named_key = self.named_key.as_ref().filter(|_| version.supports(Feature::Operators));
+        let named_key = self.named_key.as_ref();
         if let Some(token) = self.token.as_ref().or(named_key.map(|(_, token)| token)) {
-            let nonce = answer_of(version, challenge(&mut stream)).await?;
+            let nonce = answer_of(challenge(&mut stream)).await?;
             let subject = PermitSubject {
                 member: member.id,
                 run_id: member.life,
@@ -144,31 +116,12 @@ impl<'a> Requester<'a> {
                 None => self.fetch_permit(token, &subject).await?,
             });
         }
-        let must_save = request.persists && request.change != MemberChange::Draining(false);
-        if version.supports(Feature::Operators) {
-            let message = LinkMessage::Change(ChangeMessage::Request(Box::new(request)));
-            return answer_of(version, exchange(&mut stream, message)).await;
-        }
-        let change = match request.change {
-            MemberChange::Drain { .. } if !version.supports(Feature::ResigningDrains) => {
-                MemberChange::Draining(true)
-            }
-            change => change,
-        };
-        let report = answer_of(version, exchange(&mut stream, LinkMessage::ChangeRequest(change))).await?;
-        let cause = "it has not stated release 0.4.0 or later";
-        if !request.reason.is_empty() {
-            print_line(&format!("{address} shows no reason: {cause}"));
-        }
-        Ok(Report { not_saved: must_save.then(|| cause.to_owned()), ..report })
+        answer_of(exchange(&mut stream, request)).await
     }
 
     /// Asks the seeds in turn. A refusal is final, because the others would only log it again.
     async fn fetch_permit(&self, token: &Token, subject: &PermitSubject) -> Result<Permit, String> {
         let fetch = async |mut session: Observer| {
-            if !session.supports(Feature::Operators) {
-                return Err(session.failure("does not support cluster version 7"));
-            }
             session.send(SessionMessage::Operator(OperatorMessage::PermitRequest(Box::new((
                 token.clone(),
                 subject.clone(),
@@ -195,18 +148,16 @@ fn failure(member: &Member, problem: &str) -> Failure {
     Failure::running(format!("{}: {problem}", member.id.address))
 }
 
-/// Waits for a member's answer to a message of `version`.
-async fn answer_of<T>(
-    version: Version,
-    answer: impl Future<Output = io::Result<Result<T, String>>>,
-) -> Result<T, String> {
+/// Waits for a member's answer.
+async fn answer_of<T>(answer: impl Future<Output = io::Result<Result<T, String>>>) -> Result<T, String> {
     match timeout(RESULT_TIME_MAX, answer).await {
         Ok(Ok(result)) => result,
         Ok(Err(error)) if !is_hang_up(&error) => Err(error.to_string()),
-        Ok(Err(_)) => Err(format!(
-            "closed the connection; the member has stopped, or does not support version {version} (see \
+        Ok(Err(_)) => {
+            Err("closed the connection; the member has stopped, or runs a release before 0.5.0 (see \
              `coterie members --versions`)"
-        )),
+                .to_owned())
+        }
         Err(_) => Err("no answer; the change may still take effect, so check `coterie members`".to_owned()),
     }
 }
@@ -219,11 +170,11 @@ async fn challenge(stream: &mut Stream) -> io::Result<Result<u64, String>> {
     ask(stream, LinkMessage::Change(ChangeMessage::ChallengeRequest), is_answer).await
 }
 
-async fn exchange(stream: &mut Stream, request: LinkMessage) -> io::Result<Result<Report, String>> {
+async fn exchange(stream: &mut Stream, request: ChangeRequest) -> io::Result<Result<Report, String>> {
     let report = RefCell::new(Report::default());
     let is_answer = |message| {
         match message {
-            LinkMessage::Campaigns(listed) => report.borrow_mut().campaigns = Some(listed),
+            LinkMessage::Campaigns(listed) => report.borrow_mut().campaigns = listed,
             LinkMessage::Change(ChangeMessage::NotSaved(cause)) => {
                 report.borrow_mut().not_saved = Some(cause);
             }
@@ -233,7 +184,7 @@ async fn exchange(stream: &mut Stream, request: LinkMessage) -> io::Result<Resul
         }
         None
     };
-    ask(stream, request, is_answer).await
+    ask(stream, LinkMessage::Change(ChangeMessage::Request(Box::new(request))), is_answer).await
 }
 
 async fn ask<T>(

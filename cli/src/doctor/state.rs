@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coterie_common::net::observer::Observer;
 use coterie_common::wire::message::{SessionMessage, StateMessage};
-use coterie_common::{Backoff, Extensions, Feature};
+use coterie_common::{Backoff, Extensions};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -31,12 +31,10 @@ pub(super) struct Comparison {
 struct Digests(BTreeMap<u64, BTreeMap<[u8; 32], BTreeSet<String>>>);
 
 /// Compares the seeds of `sessions`, which belong to one cluster and have sent their status.
-pub(super) async fn compare(sessions: Vec<Observer>) -> Comparison {
+pub(super) async fn compare(mut sessions: Vec<Observer>) -> Comparison {
     if sessions.len() < 2 {
         return Comparison { result: None, warnings: Vec::new() };
     }
-    let (mut sessions, older): (Vec<_>, Vec<_>) =
-        sessions.into_iter().partition(|it| it.supports(Feature::StateDigests));
     let (mut digests, mut pauses) = (Digests::default(), PAUSES);
     let mut index = 0;
     for round in 1..=ROUNDS {
@@ -59,11 +57,12 @@ pub(super) async fn compare(sessions: Vec<Observer>) -> Comparison {
     let compared =
         digests.best().map(|(_, groups)| groups.concat()).filter(|seeds| seeds.len() > 1).unwrap_or_default();
     let missed = sessions.iter().filter(|it| !compared.contains(&it.name()));
-    let reasons = missed
-        .map(|it| (it.name(), "no other seed answered at the same entry"))
-        .chain(older.iter().map(|it| (it.name(), "it does not support cluster version 7")));
-    let warnings =
-        reasons.map(|(seed, reason)| format!("the state of {seed} was not compared, because {reason}"));
+    let warnings = missed.map(|it| {
+        format!(
+            "the state of {} was not compared, because no other seed answered at the same entry",
+            it.name()
+        )
+    });
     Comparison { result: digests.verdict(), warnings: warnings.collect() }
 }
 

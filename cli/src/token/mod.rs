@@ -69,7 +69,7 @@ pub struct TokenArgs {
     uses: u32,
     /// Admit any number of addresses until the token expires or is revoked
     ///
-    /// Use this for a workload whose addresses change, such as the pods of a Deployment. It needs cluster version 4.
+    /// Use this for a workload whose addresses change, such as the pods of a Deployment.
     #[arg(long, conflicts_with_all = ["uses", "read_only"], help_heading = "Security")]
     reusable: bool,
     #[command(flatten)]

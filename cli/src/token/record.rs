@@ -12,7 +12,7 @@ use coterie_common::net::seed_source::{SeedSource, find_seed_list};
 use coterie_common::net::variables::variable;
 use coterie_common::net::{Authenticator, Failure, Identity};
 use coterie_common::wire::message::{SessionMessage, TokenRecordMessage};
-use coterie_common::{Feature, Role, SeedKey, Token};
+use coterie_common::{Role, SeedKey, Token};
 use tokio::time::timeout;
 
 use crate::config_directory::{self, SEED_LIST};
@@ -95,10 +95,6 @@ async fn send(token: &Token, key: &SeedKey, list: &SeedList) -> Result<(), NotRe
 
 async fn request(mut session: Observer, token: &Token) -> Result<(), Failure> {
     session.status().await?;
-    if !session.supports(Feature::RecordedTokens) {
-        let needed = Feature::RecordedTokens.version();
-        return Err(session.failure(&format!("this seed does not support cluster version {needed}")));
-    }
     let is_answer = |message| match message {
         SessionMessage::TokenRecord(TokenRecordMessage::Answer(result)) => Some(result),
         _ => None,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coterie_common::{Address, Feature, PublicKey, Timestamp, TokenSummary};
+use coterie_common::{Address, PublicKey, Timestamp, TokenSummary};
 use coterie_seed::tokio_shell::token_use::is_in_use;
 
 use super::describe::relative;
@@ -129,17 +129,15 @@ pub(crate) struct SignedTokens {
     tokens: Vec<ListedToken>,
     /// The reasons why the list may be incomplete.
     warnings: Vec<String>,
-    /// Whether `--keep-tokens` would work.
-    can_keep: bool,
 }
 
 impl SignedTokens {
     pub(crate) async fn fetch(seed: &AnySeed, address: &str) -> Self {
         match Inventory::fetch(seed, SHORT_WAIT).await {
-            Ok(Inventory { mut tokens, warnings, cluster_version, .. }) => {
+            Ok(Inventory { mut tokens, warnings, .. }) => {
                 let signers = [Signer::Seed(address.to_owned()), Signer::Unknown];
                 tokens.retain(|token| token.needs_signer() && signers.contains(&token.signer));
-                SignedTokens { tokens, warnings, can_keep: cluster_version.supports(Feature::RecordedTokens) }
+                SignedTokens { tokens, warnings }
             }
             Err(failure) => {
                 let warnings = vec![format!("cannot list the tokens that {address} signed: {failure}")];
@@ -154,17 +152,15 @@ impl SignedTokens {
             let verb = if token.signer == Signer::Unknown { "may invalidate" } else { "invalidates" };
             format!("removing {address} {verb} {}", summarize(token))
         };
-        let condition = if self.can_keep { "" } else { ", after `coterie upgrade`" };
-        let option = (!self.tokens.is_empty()).then(|| {
-            format!("--keep-tokens keeps them valid{condition}; do not use it if the key was stolen")
-        });
+        let option = (!self.tokens.is_empty())
+            .then(|| "--keep-tokens keeps them valid; do not use it if the key was stolen".to_owned());
         limited(self.tokens.iter().map(line)).into_iter().chain(option).chain(self.warnings.clone()).collect()
     }
 
     /// Returns the line that says how to undo the end of the tokens.
     pub(crate) fn remedy(&self, address: &str) -> Option<String> {
         let known = self.tokens.iter().filter(|token| token.signer != Signer::Unknown);
-        let key = known.filter_map(|token| token.summary.signer).next().filter(|_| self.can_keep)?;
+        let key = known.filter_map(|token| token.summary.signer).next()?;
         Some(format!(
             "only if the key was not stolen, you can make them valid again: run `coterie seed-add {address} --key {key}`, and then `coterie seed-remove \
              {address} --keep-tokens`"

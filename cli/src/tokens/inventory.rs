@@ -1,7 +1,7 @@
 //! Collects the tokens that the seeds know.
 //!
-//! Only the contacted seed knows of a read, and before cluster version 8 the log may lack a token that is used only for
-//! reads. Every seed of the list is therefore asked, even with `--seed`.
+//! Only the contacted seed knows of a read, and the log may lack a token that is used only for reads.
+//! Every seed of the list is therefore asked, even with `--seed`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::state::election::check_name;
 use coterie_common::wire::message::SeedStatus;
-use coterie_common::{Feature, TokenId, TokenSummary, Version};
+use coterie_common::{TokenId, TokenSummary};
 use coterie_seed::tokio_shell::token_use::request_tokens;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -31,7 +31,6 @@ pub(crate) struct Inventory {
     pub(crate) tokens: Vec<ListedToken>,
     /// The reasons why the list may be incomplete or out of date.
     pub(crate) warnings: Vec<String>,
-    pub(crate) cluster_version: Version,
     /// Whether no answering seed is in sync with the cluster.
     pub(crate) is_stale: bool,
 }
@@ -39,7 +38,6 @@ pub(crate) struct Inventory {
 /// One seed's answer.
 struct Answer {
     status: SeedStatus,
-    cluster_version: Version,
     tokens: Vec<TokenSummary>,
     /// The authenticator of the session. It has followed any rotation of this seed's key.
     auth: Authenticator,
@@ -82,12 +80,6 @@ impl Inventory {
             |failure| format!("{failure}; the list lacks tokens that were used only for reads at this seed");
         let mut warnings: Vec<String> = failures.into_iter().map(incomplete).collect();
         warnings.extend(staleness_warning(&newest.status));
-        if !newest.cluster_version.supports(Feature::RestrictedTokens) {
-            warnings.push(format!(
-                "the cluster is at version {}, so the seeds do not record signers and use limits; run `coterie upgrade`",
-                newest.cluster_version
-            ));
-        }
         let now = wall();
         let list = |summary: TokenSummary| {
             let signer = find_signer(&summary, &answers, &newest.status, seed, &listed_keys);
@@ -97,7 +89,6 @@ impl Inventory {
         Ok(Inventory {
             tokens: merged.into_values().map(list).collect(),
             warnings,
-            cluster_version: newest.cluster_version,
             is_stale: newest.status.stale_for.is_some(),
         })
     }
@@ -124,14 +115,8 @@ impl Inventory {
 async fn ask(auth: Authenticator, name: &str) -> Result<Answer, Failure> {
     let mut session = Observer::open(&auth, name).await?;
     let status = session.status().await?;
-    if !session.supports(Feature::RestrictedTokens) {
-        return Err(session.failure(&format!(
-            "this seed cannot list tokens, because it does not support version {}",
-            Feature::RestrictedTokens.version()
-        )));
-    }
     let tokens = request_tokens(&mut session).await?;
-    Ok(Answer { status, cluster_version: session.cluster_version(), tokens, auth })
+    Ok(Answer { status, tokens, auth })
 }
 
 /// Merges `summaries` by ID. A later one has the newer state of the log, but only a seed that has seen the token itself

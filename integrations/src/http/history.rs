@@ -5,13 +5,12 @@ use std::num::NonZeroU32;
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
 use coterie_common::base::clock::wall;
 use coterie_common::history::{HistoryQuery, HistorySubject};
 use coterie_common::{check_catalog_name, state::election, state::shard_group};
 use serde::Deserialize;
 
-use crate::history::{HistoryJson, history_unsupported, parse_time};
+use crate::history::{HistoryJson, parse_time};
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 
@@ -78,8 +77,7 @@ impl HistoryParameters {
 /// Get the history
 ///
 /// Returns what has changed and why, as `coterie explain --format json` does. Without a subject, it returns the events of
-/// all subjects. For an election or one shard, the first event can precede `since`: it shows the holder at that time. The
-/// history needs cluster version 6.
+/// all subjects. For an election or one shard, the first event can precede `since`: it shows the holder at that time.
 #[utoipa::path(
     get,
     path = "/v1/history",
@@ -102,6 +100,5 @@ pub(crate) async fn history(
 ) -> Result<Json<HistoryJson>, Problem> {
     let query = parameters?.0.into_query().map_err(Problem::bad_request)?;
     let (part, is_stale) = shared.seeds().history(&query).await?;
-    let part = part.ok_or_else(|| Problem(StatusCode::CONFLICT, history_unsupported()))?;
     Ok(Json(HistoryJson::new(part, is_stale)))
 }

@@ -133,9 +133,9 @@ impl SeedClient<'_> {
         stale.ok_or_else(|| unavailable(seeds))
     }
 
-    /// Fetches events of the history, or `None` below cluster version 6. A seed that is out of sync counts only if no other
+    /// Fetches events of the history. A seed that is out of sync counts only if no other
     /// answers. Also returns whether the answer is from such a seed.
-    pub(crate) async fn history(self, query: &HistoryQuery) -> Result<(Option<HistoryPart>, bool), Problem> {
+    pub(crate) async fn history(self, query: &HistoryQuery) -> Result<(HistoryPart, bool), Problem> {
         let mut seeds = self.failover().await;
         let mut stale = None;
         while let Some(mut session) = seeds.next_session().await {

@@ -84,7 +84,7 @@ impl coterie_integrations::NodeApi for SeedApi {
             metrics
                 .extend(catalog.iter().flat_map(|it| service_gauges(it, &session.outages().lost_services)));
             metrics.extend(problems.iter().flat_map(|it| [problem_gauge(it), backup_gauge(&verdicts)]));
-            if let Ok(Some(capacity)) = session.capacity().await {
+            if let Ok(capacity) = session.capacity().await {
                 metrics.extend(capacity_gauges(&capacity));
             }
             if let Ok(groups) = session.shard_groups().await {

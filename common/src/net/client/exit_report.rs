@@ -7,10 +7,10 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::observer::Observer;
+use crate::Backoff;
 use crate::identity::seed_list::SeedEntry;
 use crate::net::{Authenticator, Failure};
 use crate::wire::message::{ExitMessage, ExitReport, SessionMessage};
-use crate::{Backoff, Feature};
 
 /// The time for the report after the proof. A service manager restarts a wrapper only when its supervisor has ended.
 const REPORT_TIME_MAX: Duration = Duration::from_secs(2);
@@ -37,7 +37,7 @@ pub async fn report_exit(seeds: &[SeedEntry], proof: impl Future<Output = Option
     }
 }
 
-/// Succeeds when `seed` has the report, or is too old for it.
+/// Succeeds when `seed` has the report.
 async fn send(
     auth: &Authenticator,
     seed: &str,
@@ -46,7 +46,7 @@ async fn send(
     let mut session = Observer::open(auth, seed).await?;
     session.round_trip().await?;
     let report = proved.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-    if let Some(report) = report.filter(|_| session.supports(Feature::ProvedExits)) {
+    if let Some(report) = report {
         session.send(SessionMessage::Exit(ExitMessage::Report(Box::new(report))));
         session.round_trip().await?;
     }

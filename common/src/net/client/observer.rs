@@ -8,7 +8,6 @@ use tokio::time::timeout;
 
 use crate::base::clock::Clock;
 use crate::base::limits::TRANSFER_PAUSE_MAX;
-use crate::health::warnings::Received;
 use crate::identity::seed_list::{parse_port, split_host_port};
 use crate::net::Failure;
 use crate::net::connection;
@@ -16,11 +15,11 @@ use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox};
 use crate::state::shard_group::GroupSummary;
 use crate::wire::message::history::{HistoryMessage, HistoryPart, HistoryQuery};
 use crate::wire::message::{
-    Affected, Capacity, CloseReason, Credentials, DrainCause, ExitMessage, Failures, OperatorMessage,
-    Outages, SeedStatus, SessionMessage, SilenceMessage, Witness,
+    Affected, Capacity, CloseReason, DrainCause, ExitMessage, Failures, OperatorMessage, Outages, SeedStatus,
+    SessionMessage, SilenceMessage, Witness,
 };
 use crate::wire::transfer::PROGRESS_NONCE;
-use crate::{Address, Build, Feature, Instant, MemberId, Message, Token, Version, Wire};
+use crate::{Address, Build, Instant, MemberId, Message, Version, Wire};
 
 /// The timeout for connecting to a seed, and for the start of each answer.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
@@ -52,12 +51,10 @@ pub struct Observer {
     /// The seed's statement about its program, once it has arrived.
     build: Option<Build>,
     /// The cluster version that the seed last announced.
-    cluster_version: Version,
+    cluster_version: Option<Version>,
     /// The outages that the seed reported before its last status.
     outages: Outages,
     failures: Failures,
-    /// The version that the token needs, if the seed has not stated that version and has not answered since.
-    token_version: Option<Version>,
 }
 
 impl Observer {
@@ -73,8 +70,7 @@ impl Observer {
         let outbox = connection::spawn_to_seed((), auth, stream, events);
         // The outbox is empty, so it cannot overflow.
         let _ = outbox.send_message(&Message::Versions(Build::own(Version::LATEST)), Wire::Native, me);
-        let cluster_version = Version::FIRST;
-        let mut observer = Observer {
+        let observer = Observer {
             name,
             outbox,
             inbox,
@@ -83,30 +79,14 @@ impl Observer {
             clock: Clock::start(),
             transfer_until: Instant::START,
             build: None,
-            cluster_version,
+            cluster_version: None,
             outages: Outages::default(),
             failures: Failures::default(),
-            token_version: None,
         };
         if let Some(credentials) = auth.credentials() {
-            observer.authorize(credentials).await?;
+            observer.send(SessionMessage::Authorize(Box::new(credentials)));
         }
         Ok(observer)
-    }
-
-    /// Presents `credentials` to the seed.
-    ///
-    /// An older seed closes the connection without a reason when it cannot decode a token. Before such a token, a ping
-    /// therefore fetches the seed's versions. The token is sent in any case, because a newer seed states an older
-    /// version under `--max-cluster-version`.
-    async fn authorize(&mut self, credentials: Credentials) -> Result<(), Failure> {
-        let version = credentials.token.as_ref().map_or(Version::FIRST, Token::version);
-        if version > Version::FIRST {
-            self.round_trip().await?;
-            self.token_version = (!self.supports(version)).then_some(version);
-        }
-        self.send(SessionMessage::Authorize(Box::new(credentials)));
-        Ok(())
     }
 
     /// Pings the seed and waits for its pong. The seed has then stated its versions, and handled all earlier messages.
@@ -129,32 +109,43 @@ impl Observer {
         self.me
     }
 
-    /// Returns the seed's statement about its program. It arrives before any answer, so `None` after an answer means
-    /// that the seed supports only the first version.
+    /// Returns the seed's statement about its program. It arrives before any answer.
     pub fn build(&self) -> Option<&Build> {
         self.build.as_ref()
     }
 
     /// Returns the cluster version according to the seed. It is current after [`status`](Self::status).
     pub fn cluster_version(&self) -> Version {
-        self.cluster_version
+        self.cluster_version.unwrap_or_default()
     }
 
-    /// Returns the outages that the seed sees. It is current after [`status`](Self::status). Seeds before version 5
-    /// report none.
+    /// Fails if a seed of an earlier release runs the cluster below [`Version::OLDEST`]. A seed of this release raises
+    /// the version by itself, and its status must stay readable until then.
+    ///
+    /// A seed announces nothing at version 1 or before its bootstrap, so `is_in_cluster` tells those apart.
+    fn check_cluster_version(&self, is_in_cluster: bool) -> Result<(), Failure> {
+        let raises_version = self.build.as_ref().is_some_and(|build| build.versions.min >= Version::OLDEST);
+        let is_too_old = self.cluster_version.map_or(is_in_cluster, |version| version < Version::OLDEST);
+        if raises_version || !is_too_old {
+            return Ok(());
+        }
+        Err(self.failure(&format!(
+            "the cluster is at version {}, but this program needs version {}; run `coterie upgrade` with the program \
+             of release 0.5.0 first",
+            self.cluster_version(),
+            Version::OLDEST
+        )))
+    }
+
+    /// Returns the outages that the seed sees. It is current after [`status`](Self::status).
     pub fn outages(&self) -> &Outages {
         &self.outages
     }
 
     /// Returns the failures that the seed knows. It is current after [`status`](Self::status) and after
-    /// [`shard_groups`](Self::shard_groups). A cluster below version 6 reports none.
+    /// [`shard_groups`](Self::shard_groups).
     pub fn failures(&self) -> &Failures {
         &self.failures
-    }
-
-    /// Returns whether the seed accepts the messages of a feature or a version. Call it after an answer, such as a status.
-    pub fn supports(&self, needed: impl Into<Version>) -> bool {
-        Build::versions_of(self.build()).contains(needed.into())
     }
 
     /// Sends `message` to the seed.
@@ -167,7 +158,6 @@ impl Observer {
     pub async fn next(&mut self) -> Result<SessionMessage, Failure> {
         loop {
             if let Some(message) = self.next_or_pong().await? {
-                self.token_version = None;
                 return Ok(message);
             }
         }
@@ -185,7 +175,8 @@ impl Observer {
                         continue;
                     }
                     Message::Session(SessionMessage::ClusterVersion(version)) => {
-                        self.cluster_version = version;
+                        self.cluster_version = Some(version);
+                        self.check_cluster_version(true)?;
                         continue;
                     }
                     Message::Session(SessionMessage::Outages(outages)) => {
@@ -196,12 +187,8 @@ impl Observer {
                         self.failures = *failures;
                         continue;
                     }
-                    Message::Session(SessionMessage::Status(mut status)) => {
-                        // A seed before 0.5.0 sends a hook's command, which this client must not show or pass on.
-                        status
-                            .warnings
-                            .iter_mut()
-                            .for_each(|(text, _)| *text = Received::new(text).status_text());
+                    Message::Session(SessionMessage::Status(status)) => {
+                        self.check_cluster_version(status.cluster.is_some())?;
                         return Ok(Some(SessionMessage::Status(status)));
                     }
                     Message::Session(message) => {
@@ -215,7 +202,7 @@ impl Observer {
                         self.record_progress();
                         continue;
                     }
-                    Message::Pong { .. } => return Ok(None),
+                    Message::Pong { ready, .. } => return self.check_cluster_version(ready).map(|()| None),
                     Message::Close(CloseReason::Rejected(reason)) => reason,
                     Message::Close(reason) => reason.to_string(),
                     _ => continue,
@@ -225,18 +212,9 @@ impl Observer {
                     continue;
                 }
                 ConnectionEvent::Drained => continue,
-                ConnectionEvent::Ended(reason) => match self.token_version {
-                    Some(version) => format!(
-                        "closed the connection, because {} needs a seed that supports cluster version {version}; \
-                         install a newer release on the seed",
-                        if !version.supports(Feature::Operators) {
-                            "a scoped or read-only token"
-                        } else {
-                            "an operator's token"
-                        }
-                    ),
-                    None => reason.unwrap_or_else(|| "closed the connection".to_owned()),
-                },
+                ConnectionEvent::Ended(reason) => {
+                    reason.unwrap_or_else(|| "closed the connection".to_owned())
+                }
             };
             return Err(self.failure(&reason));
         }
@@ -288,25 +266,17 @@ impl Observer {
         self.request(SessionMessage::StatusRequest, is_status).await
     }
 
-    /// Requests the use of the cluster's limits. Call it after [`status`](Self::status). Seeds before version 5 report none.
-    pub async fn capacity(&mut self) -> Result<Option<Capacity>, Failure> {
-        if !self.supports(Feature::LargeViews) {
-            return Ok(None);
-        }
+    /// Requests the use of the cluster's limits.
+    pub async fn capacity(&mut self) -> Result<Capacity, Failure> {
         let is_answer = |message| match message {
             SessionMessage::Capacity(capacity) => Some(capacity),
             _ => None,
         };
-        self.request(SessionMessage::CapacityRequest, is_answer).await.map(Some)
+        self.request(SessionMessage::CapacityRequest, is_answer).await
     }
 
-    /// Requests the summary of each shard group. Call it after [`status`](Self::status).
-    ///
-    /// A cluster below version 5 has no groups. Its seed gets no request, because it may be unable to decode one.
+    /// Requests the summary of each shard group.
     pub async fn shard_groups(&mut self) -> Result<Vec<GroupSummary>, Failure> {
-        if !self.supports(Feature::ShardGroups) || !self.cluster_version.supports(Feature::ShardGroups) {
-            return Ok(Vec::new());
-        }
         let is_answer = |message| match message {
             SessionMessage::ShardGroups(groups) => Some(groups),
             _ => None,
@@ -315,16 +285,11 @@ impl Observer {
         self.request(SessionMessage::ShardGroupsRequest, is_answer).await
     }
 
-    /// Requests the pause tolerance of `member`, or those of all members. There are none below cluster version 7.
-    ///
-    /// Call it after another request, whose answer shows the seed's version.
+    /// Requests the pause tolerance of `member`, or those of all members.
     pub async fn pause_tolerances(
         &mut self,
         member: Option<MemberId>,
     ) -> Result<BTreeMap<MemberId, Duration>, Failure> {
-        if !self.supports(Feature::PauseTolerance) {
-            return Ok(BTreeMap::new());
-        }
         let is_answer = |message| match message {
             SessionMessage::Silence(SilenceMessage::Tolerances(all)) => Some(all),
             _ => None,
@@ -332,12 +297,9 @@ impl Observer {
         self.request(SessionMessage::Silence(SilenceMessage::TolerancesRequest(member)), is_answer).await
     }
 
-    /// Requests what the evidence for the death of `dead` omits. Call it after the request for that evidence.
+    /// Requests what the evidence for the death of `dead` omits.
     pub async fn circumstances(&mut self, dead: MemberId) -> Result<Circumstances, Failure> {
         let pause_tolerance = self.pause_tolerances(Some(dead)).await?.remove(&dead);
-        if !self.supports(Feature::ProvedExits) {
-            return Ok(Circumstances { pause_tolerance, witness: None });
-        }
         let is_answer = |message| match message {
             SessionMessage::Exit(ExitMessage::Witness(witness)) => Some(witness),
             _ => None,
@@ -347,11 +309,8 @@ impl Observer {
         Ok(Circumstances { pause_tolerance, witness })
     }
 
-    /// Requests the causes of the current drains, as [`pause_tolerances`](Self::pause_tolerances) requests those.
+    /// Requests the causes of the current drains.
     pub async fn drains(&mut self) -> Result<BTreeMap<MemberId, DrainCause>, Failure> {
-        if !self.supports(Feature::Operators) {
-            return Ok(BTreeMap::new());
-        }
         let is_answer = |message| match message {
             SessionMessage::Operator(OperatorMessage::Drains(all)) => Some(all),
             _ => None,
@@ -359,11 +318,8 @@ impl Observer {
         self.request(SessionMessage::Operator(OperatorMessage::DrainsRequest), is_answer).await
     }
 
-    /// Requests the candidates that wait in each election, as [`drains`](Self::drains) requests those.
+    /// Requests the candidates that wait in each election.
     pub async fn queues(&mut self) -> Result<BTreeMap<String, Affected>, Failure> {
-        if !self.supports(Feature::Operators) {
-            return Ok(BTreeMap::new());
-        }
         let is_answer = |message| match message {
             SessionMessage::Operator(OperatorMessage::Queues(all)) => Some(all),
             _ => None,
@@ -371,17 +327,11 @@ impl Observer {
         self.request(SessionMessage::Operator(OperatorMessage::QueuesRequest), is_answer).await
     }
 
-    /// Requests the seed's status and events of the history. There are none below cluster version 6.
-    pub async fn history(
-        &mut self,
-        query: HistoryQuery,
-    ) -> Result<(SeedStatus, Option<HistoryPart>), Failure> {
+    /// Requests the seed's status and events of the history.
+    pub async fn history(&mut self, query: HistoryQuery) -> Result<(SeedStatus, HistoryPart), Failure> {
         let status = self.status().await?;
         if status.cluster.is_none() {
             return Err(self.failure("has not joined a cluster yet"));
-        }
-        if !self.supports(Feature::History) {
-            return Ok((status, None));
         }
         let is_answer = |message| match message {
             SessionMessage::History(HistoryMessage::Answer(part)) => Some(*part),
@@ -389,7 +339,10 @@ impl Observer {
         };
         let part =
             self.request(SessionMessage::History(HistoryMessage::Request(query.into())), is_answer).await?;
-        Ok((status, part.starts.is_some().then_some(part)))
+        if part.starts.is_none() {
+            return Err(self.failure("has no history yet, because it has not caught up with the cluster"));
+        }
+        Ok((status, part))
     }
 
     /// Waits up to `time_limit` for `wanted` to extract a value from a message, and pings the seed meanwhile.

@@ -6,7 +6,7 @@ use crate::net::Failure;
 use crate::net::observer::Observer;
 use crate::state::shard_group::GroupSummary;
 use crate::wire::message::{Failures, Roster, SeedStatus, SessionMessage};
-use crate::{Catalog, Leaders, PendingCatalog, Version};
+use crate::{Catalog, Leaders, PendingCatalog};
 
 /// The state of one seed.
 #[derive(Debug)]
@@ -21,8 +21,6 @@ pub struct Snapshot {
     pub failures: Failures,
     /// The seed's own status.
     pub status: SeedStatus,
-    /// The cluster version in the seed's log.
-    pub cluster_version: Version,
 }
 
 /// Requests a snapshot and the shard groups.
@@ -66,5 +64,5 @@ pub async fn observe(session: &mut Observer, linearizable: bool) -> Result<Snaps
     };
     let status = session.request(SessionMessage::StatusRequest, is_status).await?;
     let failures = session.failures().clone();
-    Ok(Snapshot { roster, catalog, leaders, failures, status, cluster_version: session.cluster_version() })
+    Ok(Snapshot { roster, catalog, leaders, failures, status })
 }
