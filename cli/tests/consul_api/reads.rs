@@ -77,10 +77,21 @@ fn seeds_and_peers_describe_nodes_services_and_checks() {
 
 #[test]
 fn parameters_select_and_order_instances() {
-    let cluster = form(1);
+    let mut cluster = form(1);
     let at = port(&cluster, 0);
-    let [_well, sick, draining] = [("a", "x"), ("b", "x"), ("c", "y")]
-        .map(|(name, zone)| Backend::start(&cluster, &[("name", name), ("zone", zone)]));
+    // A plain service has its member's tags. A registered instance has only its own.
+    add_peer(&mut cluster, "--service web:80 --tag name=a,zone=x");
+    let [sick, draining] = [("b", "x"), ("c", "y")].map(|(name, zone)| {
+        let backend = Backend::start(&cluster, &[("name", name), ("zone", zone)]);
+        let instance = coterie::ServiceInstance::new("web", backend.at.port());
+        block_on(
+            backend
+                .member
+                .register(instance.with_tag(format!("name={name}")).with_tag(format!("zone={zone}"))),
+        );
+        backend
+    });
+    wait_for_items(at, "health/service/web", 3);
     block_on(sick.member.set_instance_health("web", coterie::Health::Unhealthy));
     block_on(draining.member.set_draining(true));
     let critical = read(at, "health/state/critical?consistent");

@@ -39,9 +39,11 @@ fn parses_alike(subcommand: &str, variable: &str, flag: &str) -> bool {
         ("backup save", _) => &["file"],
         ("backup restore", _) => &["file", "--address", "10.0.0.1:1"],
         ("rtt", _) => &["p1", "p2"],
-        ("send" | "drain" | "tag" | "revoke" | "seed-add" | "seed-remove" | "seed-replace", _) => {
-            &["10.0.0.1:1"]
-        }
+        (
+            "send" | "drain" | "tag" | "revoke" | "seed-add" | "seed-remove" | "seed-replace"
+            | "seed-can-stop",
+            _,
+        ) => &["10.0.0.1:1"],
         _ => &[],
     };
     let parse = |flag: &[&str], value: Option<&str>| {

@@ -207,6 +207,15 @@ fn cluster_with_operators() -> TestCluster {
     cluster
 }
 
+/// Starts at version 8, because a later version has large views without that event.
+fn cluster_that_enables_large_views() -> TestCluster {
+    let mut cluster = TestCluster::prepare(1, 0, &["--max-cluster-version=8"], &[]);
+    cluster.start_all();
+    wait_for_success(&["upgrade", "--large-views", "--config", &list(&cluster)]);
+    cluster.wait_for_all("LARGE_VIEWS", &[0]);
+    cluster
+}
+
 /// Revokes members and a token, and rotates the seed's key.
 fn secure_cluster() -> TestCluster {
     let mut cluster = TestCluster::form_secure(1, 2);
@@ -270,6 +279,7 @@ fn released_log_events_are_produced() {
     add_logs(&mut observed, cluster_with_scope());
     add_logs(&mut observed, cluster_with_files());
     add_logs(&mut observed, cluster_with_operators());
+    add_logs(&mut observed, cluster_that_enables_large_views());
     add_json_log(&mut observed);
     observed.assert_covers("log.txt", "");
 }
