@@ -369,6 +369,10 @@ pub const HINTS_PER_SECOND: Knob<u32> = Knob::new("HINTS_PER_SECOND", 10);
 /// `SUSPICIONS_MAX` members at once.
 pub const REQUESTS_PER_SECOND: Knob<u32> = Knob::new("REQUESTS_PER_SECOND", 256);
 
+/// The maximum rate of small queries on one session. `coterie watch` requests the evidence of each death, and all members
+/// can die at once.
+pub const LOOKUPS_PER_SECOND: u32 = 30_000;
+
 /// The limit on lists and whole views per session and second. Each costs time for every member, and a client that wants
 /// every change gets pushes.
 pub const VIEWS_PER_SECOND: Knob<u32> = Knob::new("VIEWS_PER_SECOND", 10);

@@ -1,6 +1,6 @@
 //! Tests of sessions that need more inputs or members than a script can show.
 
-use coterie_common::base::limits::REQUESTS_PER_SECOND;
+use coterie_common::base::limits::{LOOKUPS_PER_SECOND, MEMBERS_MAX, REQUESTS_PER_SECOND};
 use coterie_common::health::problems::kinds;
 use coterie_common::wire::message::{SilenceMessage, TransferMessage};
 
@@ -26,6 +26,21 @@ fn read_over_the_limit_closes_the_session() {
         assert!(!read().concat().contains("close"));
     }
     assert_eq!(read(), ["close 9 refused: rate limit exceeded: at most 256 linearizable reads per second"]);
+}
+
+#[test]
+fn evidence_of_every_member_is_within_the_limit_of_lookups() {
+    let mut player = follower(1);
+    player.state_versions(SessionId(9));
+    let is_closed = |_: &u32| {
+        let message = Message::Session(SessionMessage::EvidenceRequest(id("7000#3")));
+        let effects = player
+            .core
+            .step(player.now, Input::Session { session: SessionId(9), wire: Wire::Native, message });
+        effects.iter().any(|effect| matches!(effect, Effect::Close { .. }))
+    };
+    let answered = (0..=LOOKUPS_PER_SECOND).find(is_closed);
+    assert!(answered == Some(LOOKUPS_PER_SECOND) && answered > Some(MEMBERS_MAX as u32), "{answered:?}");
 }
 
 #[test]

@@ -37,8 +37,8 @@ pub enum RateLimit {
     Exits,
     /// No limit here, because the message only replaces the session's state, or its handler bounds the work.
     Notices,
-    /// No limit, because released clients may send these at any rate. Add no request to this group.
-    Released,
+    /// For small answers from the seed's own state, and for the operator's changes that a client may repeat at any rate.
+    Lookups,
 }
 
 impl SessionMessage {
@@ -101,7 +101,7 @@ impl SessionMessage {
             | SessionMessage::Upgrade(_)
             | SessionMessage::EnableLargeViews
             | SessionMessage::Silence(SilenceMessage::TolerancesRequest(Some(_))) => {
-                Class::ToSeed(RateLimit::Released)
+                Class::ToSeed(RateLimit::Lookups)
             }
 
             SessionMessage::Registered(_)

@@ -3,7 +3,7 @@
 //! A request over its limit closes the session. The exceptions are requests that have their own rejection, and those
 //! that a peer retries by itself, which the seed counts and drops.
 
-use coterie_common::base::limits::{REQUESTS_PER_SECOND, VIEWS_PER_SECOND};
+use coterie_common::base::limits::{LOOKUPS_PER_SECOND, REQUESTS_PER_SECOND, VIEWS_PER_SECOND};
 use coterie_common::history::HistoryMessage;
 use coterie_common::wire::message::{CloseReason, ExitMessage, RateLimit, SessionMessage};
 use coterie_common::{RejectReason, Rejection};
@@ -80,10 +80,10 @@ impl Seed {
                 self.sessions.send(&mut self.cx, id, SessionMessage::BroadcastResult(Err(detail)));
             }
             _ => {
-                let reason = exceeded(if limit == RateLimit::Requests {
-                    format!("{REQUESTS_PER_SECOND} linearizable reads per second")
-                } else {
-                    format!("{VIEWS_PER_SECOND} lists or views per second on one session")
+                let reason = exceeded(match limit {
+                    RateLimit::Requests => format!("{REQUESTS_PER_SECOND} linearizable reads per second"),
+                    RateLimit::Lookups => format!("{LOOKUPS_PER_SECOND} queries per second on one session"),
+                    _ => format!("{VIEWS_PER_SECOND} lists or views per second on one session"),
                 });
                 self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason));
             }

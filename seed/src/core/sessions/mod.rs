@@ -34,7 +34,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coterie_common::base::knob::Knob;
-use coterie_common::base::limits::{HINTS_PER_SECOND, REQUESTS_PER_SECOND, VIEWS_PER_SECOND};
+use coterie_common::base::limits::{
+    HINTS_PER_SECOND, LOOKUPS_PER_SECOND, REQUESTS_PER_SECOND, VIEWS_PER_SECOND,
+};
 use coterie_common::wire::message::{CloseReason, ClusterId, ContentDigest, RateLimit, SessionMessage};
 use coterie_common::{
     Address, Instant, Leaders, LocalHealth, MemberId, Message, RejectReason, Rejection, Wire,
@@ -313,7 +315,8 @@ impl Sessions {
             RateLimit::Registrations => rates.registrations.try_acquire(now, REGISTRATIONS_PER_SECOND.get()),
             RateLimit::Exits => rates.exits.try_acquire(now, REQUESTS_PER_SECOND.get()),
             RateLimit::Hints => rates.hints.try_acquire(now, HINTS_PER_SECOND.get()),
-            RateLimit::Notices | RateLimit::Released => true,
+            RateLimit::Lookups => rates.lookups.try_acquire(now, LOOKUPS_PER_SECOND),
+            RateLimit::Notices => true,
         }
     }
 

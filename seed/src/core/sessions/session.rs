@@ -85,6 +85,8 @@ pub(super) struct Rates {
     pub(super) requests: RateLimiter,
     /// Lists and whole views.
     pub(super) views: RateLimiter,
+    /// Requests for the status, the evidence of a death and the like.
+    pub(super) lookups: RateLimiter,
     /// Fetches of an admission.
     pub(super) fetches: RateLimiter,
     /// Whole topics.
