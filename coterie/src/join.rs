@@ -49,6 +49,9 @@ pub fn join(address: impl Into<String>) -> Join {
 /// waits for a name to resolve to an address of this host, and logs the cause as a `tracing` warning. There is no time
 /// limit unless [`timeout`](Self::timeout) sets one.
 ///
+/// If seeds of the previous release run the cluster below this release's oldest version, joining waits for
+/// `coterie upgrade`. A warning and the error of the timeout name that command.
+///
 /// # Errors
 ///
 /// - [`Error::Usage`] if the address is invalid or is a seed's, the seed list is missing or invalid, the token is

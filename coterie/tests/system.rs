@@ -9,6 +9,7 @@ mod failures;
 mod leases;
 mod member;
 mod metrics;
+mod old_cluster;
 mod outages;
 mod secure;
 mod seeds;

@@ -125,6 +125,8 @@ impl HostileMember {
             let run_id = self.run_id;
             let cluster = Some(self.cluster);
             let hello = LinkMessage::Hello { address, run_id, incarnation, is_repair: true, cluster };
+            let versions = Message::Versions(Build::own(Version::LATEST));
+            link.send_message(&versions, Wire::Native, address).await.unwrap();
             link.send_message(&Message::Link(hello), Wire::Native, address).await.unwrap();
             let answer = |message| matches!(message, Message::Link(LinkMessage::Hello { .. })).then_some(());
             read_message(&mut link, answer).await.unwrap().unwrap();

@@ -129,6 +129,17 @@ impl Player {
         };
         Message::Session(match words.at(0) {
             "ping" => return Message::Ping { nonce: number(words.at(1)) },
+            "pong" => {
+                let (nonce, ready) = (self.now.as_nanos(), words.has("ready"));
+                return Message::Pong {
+                    nonce,
+                    address: address("5000"),
+                    run_id: None,
+                    incarnation: None,
+                    ready,
+                };
+            }
+            "names-cluster" => SessionMessage::Cluster(cluster("abab")),
             "close" => return Message::Close(close_reason(words.at(1))),
             "versions" if words.at(1) == "own" => return own_versions(),
             "versions" => return Message::Versions(build(words.at(1))),

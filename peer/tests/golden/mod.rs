@@ -10,6 +10,7 @@
 //! at 3s | wait | stalled until 3s    advance to a time; to the next deadline; to a time, with the process stalled
 //! s0 up | s0 down | s0 changes 5..7 died=6002#3@7 | ...          input on a seed's session
 //! s0 versions 200-201 | c1 versions 1-7 | s0 cluster-version latest      statements of versions
+//! s0 pong | s0 pong ready | s0 names-cluster                     answers that are otherwise automatic
 //! c1 hello 6002#3 | c1 json gossip 6005 hello | c1 ended | ...   input on a connection
 //! dialled 6002 c1 | refused 6002 | unreachable 6002              the result of a dial
 //! probed 6002#3 silent | 6004 votes 6002#3 dead                  the result of a probe; of a vote request
@@ -340,7 +341,8 @@ impl Player {
                         address: address(&(5000 + seed.0).to_string()),
                         run_id: None,
                         incarnation: None,
-                        ready: !self.unready_seeds.contains(&seed.0),
+                        ready: !self.unready_seeds.contains(&seed.0)
+                            && self.clusters.get(&seed.0) != Some(&None),
                     };
                     Some(Input::Session { seed: *seed, message })
                 }
@@ -375,8 +377,7 @@ impl Player {
     /// Returns whether the next ping makes `seed` state the cluster version. A seed without a cluster has none.
     fn states_version(&self, SeedSlot(seed): SeedSlot) -> bool {
         let has_cluster = self.clusters.get(&seed).is_none_or(Option::is_some);
-        let exceptions = [&self.stated_seeds, &self.scripted_versions, &self.silent_seeds];
-        has_cluster && !exceptions.iter().any(|seeds| seeds.contains(&seed))
+        has_cluster && !self.stated_seeds.contains(&seed) && !self.scripted_versions.contains(&seed)
     }
 
     /// Makes the peer fetch its admission with the whole view, unless the script has done that. Omits the fetches.

@@ -95,8 +95,9 @@ impl Player {
             Effect::Exit(Ok(())) => "exit ok".to_owned(),
             Effect::Exit(Err(reason)) => format!("exit failed: {reason}"),
         });
-        // A new version must not change the scripts.
+        // A new version or release must not change the scripts.
         text.replace(&format!("supports {}", VersionRange::up_to(Version::LATEST)), "supports OWN")
+            .replace(concat!("release ", env!("CARGO_PKG_VERSION")), "this release")
     }
 
     fn show_message(&mut self, message: &Message) -> String {

@@ -10,7 +10,8 @@ use coterie_common::wire::message::{
     SessionMessage, Subject, Vote,
 };
 use coterie_common::{
-    Address, Epoch, Finding, Incarnation, Instant, Member, MemberId, Message, RunId, Tags, Version, Wire,
+    Address, Build, Epoch, Finding, Incarnation, Instant, Member, MemberId, Message, RunId, Tags, Version,
+    Wire,
 };
 use coterie_peer::core::{Config, ConnectionId, Input, Peer, SeedSlot};
 use coterie_seed::core::entry::Body;
@@ -95,6 +96,7 @@ fn linked_peer() -> Peer {
         Input::Start,
         Input::SessionUp { seed },
         Input::Session { seed, message: handshake },
+        Input::Session { seed, message: Message::Session(SessionMessage::ClusterVersion(Version::LATEST)) },
         Input::Session { seed, message: admitted },
     ];
     inputs.into_iter().for_each(|input| drop(peer.step(Instant::START, input)));
@@ -104,8 +106,9 @@ fn linked_peer() -> Peer {
         let cluster = Some(ClusterId([1; 16]));
         let hello = LinkMessage::Hello { address, run_id, incarnation, is_repair: false, cluster };
         let connection = ConnectionId(u64::from(number));
-        let message = Message::Link(hello);
-        peer.step(Instant::START, Input::Frame { connection, wire: Wire::Native, message });
+        for message in [Message::Versions(Build::own(Version::LATEST)), Message::Link(hello)] {
+            peer.step(Instant::START, Input::Frame { connection, wire: Wire::Native, message });
+        }
     }
     assert_eq!(peer.neighbours().len(), NEIGHBOURS as usize, "the peer did not accept every link");
     peer

@@ -47,8 +47,11 @@ fn joiner() -> (Peer, Roster) {
     for effect in opened {
         if let Effect::OpenSession { seed, .. } = effect {
             peer.step(Instant::START, Input::SessionUp { seed });
-            let handshake = Message::Session(SessionMessage::Cluster(Some(CLUSTER)));
-            peer.step(Instant::START, Input::Session { seed, message: handshake });
+            for message in
+                [SessionMessage::Cluster(Some(CLUSTER)), SessionMessage::ClusterVersion(Version::LATEST)]
+            {
+                peer.step(Instant::START, Input::Session { seed, message: Message::Session(message) });
+            }
         }
     }
     let member = |number: u64| Member {

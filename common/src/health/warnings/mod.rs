@@ -280,12 +280,14 @@ kinds! {
         remedy: "Stop the workers that use the wrong number, or follow the detail.",
     }
 
-    TOLERANCE_WITHOUT_EFFECT {
-        key: "this peer's pause tolerance has no effect",
+    CLUSTER_TOO_OLD {
+        key: "the cluster version is too low for this peer",
         nodes: Nodes::Peers,
         detail: Detail::Private,
-        meaning: "The cluster version is below 7.",
-        remedy: "Run `coterie upgrade`. The peer then states its tolerance without a restart.",
+        meaning: "Seeds of the previous release run the cluster below this release's oldest \
+                  [version](compatibility.md#versions). The peer does not use them, and keeps retrying.",
+        remedy: "Run `coterie upgrade` with the seeds' program. The peer then joins without a restart.",
+        is_urgent: true,
     }
 
     NO_WITNESS {
@@ -311,9 +313,9 @@ kinds! {
         key: "this peer's services are not advertised",
         nodes: Nodes::Peers,
         detail: Detail::Private,
-        meaning: "The cluster version is below 4, or the cluster has the [maximum number of \
-                  instances](limits.md). The catalog keeps the peer's last committed services.",
-        remedy: "Run [`coterie upgrade`](../operate/upgrade.md), or remove services.",
+        meaning: "The cluster has the [maximum number of instances](limits.md). The catalog keeps the peer's last \
+                  committed services.",
+        remedy: "Remove services.",
     }
 
     SERVICE_REFUSED {

@@ -238,7 +238,7 @@ impl Overlay {
             }
             self.links_made += 1;
             let number = LinkNumber(self.links_made);
-            let syncs = wire == Wire::Native && self.syncing.contains(&connection);
+            let syncs = wire == Wire::Native;
             let link = Link {
                 id,
                 run_id,

@@ -43,8 +43,8 @@ pub(crate) struct Overlay {
     pending_hellos: PendingHellos,
     /// The connections that have carried only requests. There may be thousands, so no routine step scans them.
     request_connections: BTreeSet<ConnectionId>,
-    /// The connections whose other end has stated that it compares broadcasts. The statement may precede the link.
-    syncing: BTreeSet<ConnectionId>,
+    /// The connections whose other end has stated a version that this peer supports. The statement precedes the link.
+    with_versions: BTreeSet<ConnectionId>,
     dials: Dials,
     /// The last link number assigned.
     links_made: u64,
@@ -219,14 +219,14 @@ impl Overlay {
         link.wire == Wire::Native
     }
 
-    /// Records that the other end of `connection` compares broadcasts.
-    pub(crate) fn mark_syncing(&mut self, connection: ConnectionId) {
-        self.syncing.insert(connection);
-        if let Some(Purpose::Link(address)) = self.connections.get(&connection)
-            && let Some(link) = self.links.get_mut(address)
-        {
-            link.syncs = link.wire == Wire::Native;
-        }
+    /// Records that the other end of `connection` has stated a version that this peer supports.
+    pub(crate) fn record_stated_versions(&mut self, connection: ConnectionId) {
+        self.with_versions.insert(connection);
+    }
+
+    /// Returns whether the other end of `connection` has stated such a version.
+    pub(crate) fn has_stated_versions(&self, connection: ConnectionId) -> bool {
+        self.with_versions.contains(&connection)
     }
 
     /// Closes a connection that broke the protocol. Returns the neighbour if that ended a link.
@@ -282,7 +282,7 @@ impl Overlay {
     /// Forgets a connection. Returns its purpose if it belonged to a link or an outbound handshake.
     fn forget(&mut self, connection: ConnectionId) -> Option<Purpose> {
         self.request_connections.remove(&connection);
-        self.syncing.remove(&connection);
+        self.with_versions.remove(&connection);
         self.pending_hellos.remove(connection);
         self.connections.remove(&connection)
     }
@@ -332,7 +332,7 @@ impl Overlay {
         }
         *self = Overlay {
             links_made: self.links_made,
-            syncing: std::mem::take(&mut self.syncing),
+            with_versions: std::mem::take(&mut self.with_versions),
             ..Overlay::default()
         };
     }

@@ -1,7 +1,7 @@
 //! Sends the reports of the exits that this peer has witnessed.
 
+use coterie_common::Message;
 use coterie_common::wire::message::{ExitMessage, ExitReport, SessionMessage};
-use coterie_common::{Feature, Message};
 
 use crate::core::Peer;
 
@@ -20,8 +20,7 @@ impl Peer {
         if self.exits.is_empty() {
             return;
         }
-        let is_recent = |seed: &_| self.seeds.version_of(*seed).supports(Feature::ProvedExits);
-        let seeds: Vec<_> = self.seeds.open().filter(is_recent).collect();
+        let seeds: Vec<_> = self.seeds.open().filter(|seed| self.seeds.is_usable(*seed)).collect();
         let (cluster, view) = (self.membership.cluster(), self.membership.view());
         for (seed, report) in self.exits.poll(self.cx.now, &seeds, cluster, view) {
             let message = SessionMessage::Exit(ExitMessage::Report(Box::new(report)));

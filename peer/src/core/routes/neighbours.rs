@@ -1,10 +1,11 @@
 //! Handles connections, frames and links from other peers and from non-members.
 //!
-//! A connection joins a link only after a `HELLO` that matches the view. A vote counts only if this peer requested it.
+//! A connection joins a link only after a `HELLO` that matches the view. A native `HELLO` must follow a statement of
+//! versions, which probes and commands need not send. A vote counts only if this peer requested it.
 
 use coterie_common::wire::message::{Cause, CloseReason, LinkMessage, Rumor, SessionMessage};
 use coterie_common::wire::transfer::{PROGRESS_NONCE, Progress};
-use coterie_common::{Address, Epoch, Feature, MemberId, Message, VersionRange, Wire};
+use coterie_common::{Address, Epoch, MemberId, Message, VersionRange, Wire};
 use rand::seq::IndexedRandom;
 
 use crate::core::Counter;
@@ -47,6 +48,15 @@ impl Peer {
             // Already handled above.
             Message::Pong { .. } => {}
             Message::Close(reason) => self.handle_close(connection, &reason),
+            Message::Link(LinkMessage::Hello { .. })
+                if wire == Wire::Native && !self.overlay.has_stated_versions(connection) =>
+            {
+                let own = VersionRange::up_to(self.cx.config.max_version);
+                let Err(reason) = own.negotiate(VersionRange::default()) else {
+                    panic!("this peer supports {own}, which includes the version of a node that states none")
+                };
+                self.reject_connection(connection, &CloseReason::Rejected(reason));
+            }
             Message::Link(LinkMessage::Hello { address, run_id, incarnation, is_repair, cluster }) => {
                 let id = MemberId { address, incarnation };
                 let hello = Hello { id, run_id, wire, is_repair, cluster };
@@ -72,10 +82,7 @@ impl Peer {
             Message::Versions(_) if wire == Wire::Json => {}
             Message::Versions(build) => {
                 match VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions) {
-                    Ok(version) if version.supports(Feature::BroadcastRepair) => {
-                        self.overlay.mark_syncing(connection);
-                    }
-                    Ok(_) => {}
+                    Ok(_) => self.overlay.record_stated_versions(connection),
                     Err(reason) => self.reject_connection(connection, &CloseReason::Rejected(reason)),
                 }
             }

@@ -57,7 +57,6 @@ impl Peer {
         if attempt > 0 && seeds.iter().any(|seed| self.seeds.is_uploading(self.cx.now, *seed)) {
             return;
         }
-        let claims = if self.form(seeds) == Form::Full { claims } else { Claims::default() };
         let request = SessionMessage::Own(OwnRequest::with_claims(self.membership.key(), action, claims));
         for seed in seeds.iter().cycle().skip(attempt).take(seeds.len().min(2)) {
             self.seeds.send(&mut self.cx, *seed, Message::Session(request.clone()));

@@ -23,6 +23,11 @@ impl Peer {
             // A close must not reset the backoff, or a seed that only closes would be redialled rapidly.
             self.seeds.handle_frame(&self.cx, seed);
         }
+        if matches!(message, Message::Pong { ready: true, .. })
+            && self.seeds.close_if_too_old(&mut self.cx, seed)
+        {
+            return;
+        }
         // Only a ready `PONG` shows that the seed has a quorum.
         let was_served = self.seeds.has_quorum(self.cx.now);
         if let (Some(own), Message::Pong { ready: true, .. }) = (self.membership.cluster(), &message) {
@@ -160,9 +165,11 @@ impl Peer {
                 self.seeds.handle_lease(self.cx.now, seed, lease, self.membership.incarnation());
             }
             SessionMessage::ClusterVersion(version) => {
-                self.seeds.set_cluster_version(seed, version);
-                self.retry_rejected_records(version);
-                self.token.renewal.repeat(self.cx.now);
+                self.seeds.set_cluster_version(&mut self.cx, seed, version);
+                if self.seeds.is_usable(seed) {
+                    self.retry_rejected_records(version);
+                    self.token.renewal.repeat(self.cx.now);
+                }
             }
             SessionMessage::Instances(instances) => self.services.pending(seed).handle_instances(instances),
             SessionMessage::InstanceChanges(changes) => self.services.pending(seed).handle_changes(changes),

@@ -2,7 +2,6 @@
 
 use coterie_common::Instant;
 use coterie_common::detection::lease::covered_pause;
-use coterie_common::health::warnings::TOLERANCE_WITHOUT_EFFECT;
 use coterie_common::history::Claims;
 use coterie_common::state::record::RecordKind;
 
@@ -11,7 +10,7 @@ use crate::core::Peer;
 const KIND: RecordKind = RecordKind::PauseTolerance;
 
 impl Peer {
-    /// Sends the tolerance if that is due, and warns while the cluster is too old for it.
+    /// Sends the tolerance if that is due.
     pub(super) fn poll_tolerance(&mut self) {
         if self.tolerance.sender.needs_poll(self.cx.now)
             && let Some(me) = self.sending_member()
@@ -20,8 +19,6 @@ impl Peer {
         {
             self.send_own_request(&to.seeds, attempt, update, Claims::default());
         }
-        let reason = self.tolerance.sender.outcomes().last().rejection.as_ref().map(ToString::to_string);
-        self.cx.set_warning(&TOLERANCE_WITHOUT_EFFECT, reason);
     }
 
     /// Returns when the tolerance must next be sent. Without a suitable session, it waits for one instead.

@@ -49,7 +49,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use coterie_common::{Address, Epoch, Incarnation, Member, RunId, Tags, Version, VersionRange, Wire};
+    use coterie_common::{Address, Epoch, Incarnation, Member, RunId, Tags, Wire};
 
     use super::*;
     use crate::core::config::Config;
@@ -64,7 +64,7 @@ mod tests {
     }
 
     impl Fixture {
-        fn new(seed_version: Version) -> Self {
+        fn new() -> Self {
             let config = Config { seeds: vec!["10.0.0.1:1".to_owned()], ..Config::default() };
             let address = Address::new([127, 0, 0, 1].into(), 1);
             let mut cx = Context::new(address, config.clone(), [1; 32]);
@@ -72,13 +72,12 @@ mod tests {
             let id = MemberId { address, incarnation: Incarnation(1) };
             let own = Member { id, life: RunId(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) };
             let mut fixture = Fixture { sessions, cx, own };
-            fixture.open(seed_version);
+            fixture.open();
             fixture
         }
 
-        fn open(&mut self, seed_version: Version) {
+        fn open(&mut self) {
             self.sessions.handle_opened(&mut self.cx, SEED);
-            self.sessions.handle_versions(&mut self.cx, SEED, VersionRange::up_to(seed_version));
             self.sessions.mark_introduced(SEED);
         }
 
@@ -108,23 +107,17 @@ mod tests {
 
     #[test]
     fn digest_is_sent_once_after_view_is_stable() {
-        let mut peer = Fixture::new(Version::SECOND);
+        let mut peer = Fixture::new();
         let counts = [5, 6, 7, 7, 7, 8, 8, 8].map(|epoch| peer.ping(epoch).len());
         assert_eq!(counts, [0, 0, 0, 1, 0, 0, 1, 0]);
     }
 
     #[test]
-    fn digest_is_not_sent_to_first_version_seed() {
-        let mut peer = Fixture::new(Version::FIRST);
-        assert_eq!([5; 3].map(|epoch| peer.ping(epoch).len()), [0; 3]);
-    }
-
-    #[test]
     fn digest_is_sent_on_new_session_without_hashing_again() {
-        let mut peer = Fixture::new(Version::SECOND);
+        let mut peer = Fixture::new();
         let expected = [vec![], vec![ViewDigest::of(&peer.view(5))]];
         assert_eq!([5; 2].map(|epoch| peer.ping(epoch)), expected);
-        peer.open(Version::SECOND);
+        peer.open();
         // Hashing again would reveal this change, which no real view makes within an epoch.
         peer.own.updated = Epoch(2);
         assert_eq!([5; 2].map(|epoch| peer.ping(epoch)), expected);
@@ -132,7 +125,7 @@ mod tests {
 
     #[test]
     fn digest_is_recomputed_when_epoch_repeats_after_rejoin() {
-        let mut peer = Fixture::new(Version::SECOND);
+        let mut peer = Fixture::new();
         assert_eq!([5; 2].map(|epoch| peer.ping(epoch).len()), [0, 1]);
         peer.own.life = RunId(2);
         assert_eq!([5; 2].map(|epoch| peer.ping(epoch)), [vec![], vec![ViewDigest::of(&peer.view(5))]]);

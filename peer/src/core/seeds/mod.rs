@@ -7,6 +7,7 @@
 //! Sessions do not determine membership; only the Raft log does. This module reads only the context, and `routes`
 //! interprets the seeds' messages.
 
+mod cluster_version;
 mod clusters;
 mod digest_progress;
 mod digests;
@@ -26,7 +27,7 @@ use std::time::Duration;
 use coterie_common::base::limits::{JOIN_WAIT_MAX, LEASE_RANGE, SEEDS_MAX, SESSION_SILENCE_MAX};
 use coterie_common::health::warnings::{NO_LEASE, NO_SEED_WITH_QUORUM};
 use coterie_common::wire::message::{CloseReason, ClusterId, Lease, SessionMessage};
-use coterie_common::{Feature, Incarnation, Instant, LocalHealth, Message, Version, VersionRange, majority};
+use coterie_common::{Incarnation, Instant, LocalHealth, Message, VersionRange, majority};
 use rand::{Rng, RngExt};
 
 use clusters::Clusters;
@@ -62,7 +63,7 @@ pub(crate) struct SeedSessions {
     digest: DigestCache,
     /// Whether this peer needs the withdrawals of instances at once.
     reads_services: bool,
-    /// Whether the cluster and this peer had version 6 at the last announcement. It outlasts the sessions.
+    /// Whether any session has been usable.
     accepts_failures: bool,
 }
 
@@ -196,13 +197,6 @@ impl SeedSessions {
         }
     }
 
-    /// Records the cluster version that a seed announced.
-    pub(crate) fn set_cluster_version(&mut self, seed: SeedSlot, version: Version) {
-        self.slots.get_mut(seed).session.cluster_version = version;
-        let accepts = self.open().any(|seed| self.has_reached(seed, Feature::FailedWork));
-        self.accepts_failures = accepts;
-    }
-
     /// Extends the session timeouts by a stall of this peer, because the seeds' frames may still be unread.
     pub(crate) fn handle_stall(&mut self, now: Instant, time: Duration) {
         self.slots.handle_stall(now, time);
@@ -227,7 +221,9 @@ impl SeedSessions {
     /// Records a frame from a seed.
     pub(crate) fn handle_frame(&mut self, cx: &Context, seed: SeedSlot) {
         self.slots.get_mut(seed).handle_frame(cx.now);
-        self.reasons.clear(seed);
+        if !self.slots.get(seed).is_too_old {
+            self.reasons.clear(seed);
+        }
     }
 
     /// Records the session timeout that a seed announced.
@@ -255,6 +251,9 @@ impl SeedSessions {
             if slot.is_without_cluster(now) {
                 let reason = if slot.has_answered() { "is not in a cluster yet" } else { NO_ANSWER };
                 return Some(reason.to_owned());
+            }
+            if slot.is_up() && slot.session.has_pong && !self.is_usable(seed) {
+                return Some("is not ready".to_owned());
             }
             let cluster = self.clusters.cluster_of(seed).filter(|_| names_several)?;
             Some(format!("belongs to cluster {cluster}"))
@@ -413,7 +412,7 @@ impl SeedSessions {
     ) {
         self.slots.get_mut(seed).session.lease = lease.time.clamp(*LEASE_RANGE.start(), *LEASE_RANGE.end());
         if let Some(own) = own {
-            self.leases.record(now, seed, lease, own, self.slots.get(seed).session.cluster_version);
+            self.leases.record(now, seed, lease, own, coterie_common::Version::OLDEST);
         }
     }
 
@@ -509,9 +508,6 @@ impl SeedSessions {
         let (slots, own) = (&self.slots, self.clusters.cluster_of(seed));
         self.clusters.retain_claims(|other, cluster| Some(cluster) == own || slots.get(other).is_up());
         self.mark_introduced(seed);
-        for seed in self.open().collect::<Vec<_>>() {
-            self.slots.get_mut(seed).request_cluster_version();
-        }
     }
 
     // ---- cluster IDs ----
@@ -541,6 +537,7 @@ impl SeedSessions {
         if let SessionState::Up { identified, .. } = &mut self.slots.get_mut(seed).state {
             *identified = true;
         }
+        self.request_cluster_version(seed);
         self.clusters.record_claim(cx.now, seed, cluster, own.filter(|own| is_successor && *own != cluster));
         let Some(own) = own.filter(|own| *own != cluster) else { return false };
         self.leases.discard(seed);
@@ -574,11 +571,15 @@ impl SeedSessions {
     }
 
     /// Returns the seed to register with. It belongs to this peer's cluster or, before the first join, to the cluster
-    /// that most seeds name.
+    /// that most seeds name. Its session is usable.
     fn to_register_with(&self, now: Instant, own: Option<ClusterId>) -> Option<SeedSlot> {
         let to_join = || self.clusters.to_join(now, self.identified(), self.slots.in_use().count());
         let cluster = own.or_else(to_join)?;
-        self.identified().find(|seed| self.clusters.cluster_of(*seed) == Some(cluster))
+        // The version comes with the first pong. Taking any usable seed instead would send all joins to the nearest.
+        let may_be_usable =
+            |seed: &SeedSlot| self.is_usable(*seed) || !self.slots.get(*seed).session.has_pong;
+        let mut seeds = self.identified().filter(|seed| self.clusters.cluster_of(*seed) == Some(cluster));
+        seeds.find(may_be_usable).filter(|seed| self.is_usable(*seed))
     }
 
     /// Returns the cluster to move to, if there is one and `own` has shown no quorum for the timeout.

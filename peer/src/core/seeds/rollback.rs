@@ -236,7 +236,8 @@ impl SeedSessions {
     /// Handles the answer to a ping sent at `pinged`. If a verified seed was ready after another ready seed's session
     /// was opened, then both belong to one quorum and have one history.
     pub(crate) fn handle_pong(&mut self, seed: SeedSlot, pinged: Instant, is_ready: bool) {
-        self.slots.get_mut(seed).session.is_ready = is_ready;
+        let session = &mut self.slots.get_mut(seed).session;
+        (session.has_pong, session.is_ready) = (true, is_ready);
         if is_ready && self.is_verified(seed) {
             for slot in self.slots.iter_mut() {
                 let was_open = matches!(slot.state, SessionState::Up { since, .. } if since <= pinged);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::PINGS_PER_LEASE;
 use coterie_common::wire::message::ClusterId;
-use coterie_common::{Backoff, Feature, Instant, Leaders, LocalHealth, Version};
+use coterie_common::{Backoff, Instant, Leaders, LocalHealth, Version};
 
 use super::digest_progress::DigestProgress;
 use super::view_requests::ViewRequests;
@@ -61,6 +61,8 @@ pub(super) struct Slot {
     pub(super) is_in_use: bool,
     /// Whether the last session failed and no frame has arrived since.
     pub(super) is_unanswered: bool,
+    /// Whether this peer has refused a session for its cluster version, and no later one has stated a usable version.
+    pub(super) is_too_old: bool,
     /// The session timeout that the seed announced.
     pub(super) session_timeout: Duration,
     /// Whether the operator was warned that this timeout differs from the peer's own.
@@ -72,8 +74,8 @@ pub(super) struct Slot {
 pub(super) struct Session {
     /// The highest version that both ends of this session support.
     pub(super) version: Version,
-    /// The cluster version that the seed announced.
-    pub(super) cluster_version: Version,
+    /// The cluster version, once the seed has stated it.
+    pub(super) cluster_version: Option<Version>,
     /// The leaders that the seed last announced.
     pub(super) leaders: Arc<Leaders>,
     /// Until when the last progress of a transfer postpones the timeout. The next frame resets it.
@@ -96,6 +98,8 @@ pub(super) struct Session {
     pub(super) digests: DigestProgress,
     /// The requests for changes, digests and lists that wait for their turn.
     pub(super) view_requests: ViewRequests,
+    /// Whether the seed has answered a ping.
+    pub(super) has_pong: bool,
     /// Whether the seed's last `PONG` was ready.
     pub(super) is_ready: bool,
     /// Whether the seed is known to have the history of this peer's view.
@@ -107,8 +111,8 @@ pub(super) struct Session {
 impl Session {
     fn new() -> Self {
         Session {
-            version: Version::FIRST,
-            cluster_version: Version::FIRST,
+            version: Version::OLDEST,
+            cluster_version: None,
             leaders: Arc::default(),
             transfer_until: Instant::START,
             upload_until: Instant::START,
@@ -120,6 +124,7 @@ impl Session {
             sent_warnings: Vec::new(),
             digests: DigestProgress::default(),
             view_requests: ViewRequests::default(),
+            has_pong: false,
             is_ready: false,
             is_verified: false,
             names_unverified_incarnation: false,
@@ -138,6 +143,7 @@ impl Slot {
             backoff: Backoff::new(REDIAL.get().0, REDIAL.get().1),
             is_in_use: true,
             is_unanswered: false,
+            is_too_old: false,
             session_timeout: Duration::MAX,
             warned_of_mismatch: false,
         }
@@ -191,17 +197,6 @@ impl Slot {
         self.session = Session::new();
     }
 
-    /// Makes a ping due if the last one was answered before the cluster had a version. A seed announces the version only
-    /// after a ping, and this peer needs it to report failed work.
-    pub(super) fn request_cluster_version(&mut self) {
-        if let SessionState::Up { pinged, .. } = &mut self.state
-            && self.session.version.supports(Feature::FailedWork)
-            && self.session.cluster_version == Version::FIRST
-        {
-            *pinged = None;
-        }
-    }
-
     /// Extends the session timeout by a stall of this peer.
     pub(super) fn handle_stall(&mut self, now: Instant, time: Duration) {
         if let SessionState::Up { last_frame_at, .. } = &mut self.state {
@@ -229,12 +224,14 @@ impl Slot {
     }
 
     /// Records a frame and resets the backoff. An accepted connection does not reset it, because a seed at capacity
-    /// accepts and then closes.
+    /// accepts and then closes. Nor does the handshake of a seed whose cluster is too old.
     pub(super) fn handle_frame(&mut self, now: Instant) {
         if let SessionState::Up { last_frame_at, .. } = &mut self.state {
             *last_frame_at = now;
-            self.backoff.reset();
-            self.is_unanswered = false;
+            if !self.is_too_old {
+                self.backoff.reset();
+                self.is_unanswered = false;
+            }
             self.session.has_answered = true;
             self.session.transfer_until = Instant::START;
         }

@@ -1,7 +1,7 @@
 //! Tests of which seeds a peer connects to, and in which order.
 
 use super::*;
-use coterie_common::{Address, LocalHealth};
+use coterie_common::{Address, LocalHealth, Version};
 
 fn at(ms: u64) -> Instant {
     Instant::START + Duration::from_millis(ms)
@@ -10,8 +10,7 @@ fn at(ms: u64) -> Instant {
 /// Returns five unconnected seeds and a context at the start time.
 fn five_seeds() -> (SeedSessions, Context) {
     let seeds = (1..=5).map(|n| format!("10.0.0.{n}:1")).collect();
-    // At the first version, opening a session sends no frame.
-    let config = Config { seeds, max_version: Version::FIRST, ..Config::default() };
+    let config = Config { seeds, ..Config::default() };
     let mut cx = Context::new(Address::new([127, 0, 0, 1].into(), 1), config.clone(), [1; 32]);
     let sessions = SeedSessions::new(&config, &mut cx.rng);
     (sessions, cx)
@@ -22,6 +21,13 @@ fn poll(sessions: &mut SeedSessions, cx: &mut Context, ms: u64) -> Vec<Effect> {
     cx.begin_step(at(ms));
     sessions.poll(cx, None, LocalHealth::HEALTHY);
     cx.take_effects()
+}
+
+/// Opens a session on which the seed states the latest cluster version.
+fn open(sessions: &mut SeedSessions, cx: &mut Context, seed: SeedSlot) {
+    sessions.handle_opened(cx, seed);
+    sessions.set_cluster_version(cx, seed, Version::LATEST);
+    cx.take_effects();
 }
 
 fn opened(effects: &[Effect]) -> Vec<SeedSlot> {
@@ -47,7 +53,7 @@ fn registration_fails_over_to_another_seed() {
     let (mut sessions, mut cx) = five_seeds();
     let cluster = ClusterId([1; 16]);
     for seed in opened(&poll(&mut sessions, &mut cx, 0)) {
-        sessions.handle_opened(&mut cx, seed);
+        open(&mut sessions, &mut cx, seed);
         assert_eq!(sessions.poll_registration(&cx, None), None, "no majority has named a cluster");
         assert!(!sessions.handle_cluster_id(
             &mut cx,
@@ -61,7 +67,7 @@ fn registration_fails_over_to_another_seed() {
     sessions.handle_lost(&mut cx, first, "is gone".to_owned());
     assert_eq!(sessions.poll_registration(&cx, None), None, "two of five are not a majority");
     for seed in opened(&poll(&mut sessions, &mut cx, 1)) {
-        sessions.handle_opened(&mut cx, seed);
+        open(&mut sessions, &mut cx, seed);
         assert!(!sessions.handle_cluster_id(
             &mut cx,
             None,
@@ -80,7 +86,7 @@ fn registration_fails_over_to_another_seed() {
 fn sessions_follow_seed_list_changes() {
     let (mut sessions, mut cx) = five_seeds();
     let first = opened(&poll(&mut sessions, &mut cx, 0));
-    first.iter().for_each(|seed| sessions.handle_opened(&mut cx, *seed));
+    first.iter().for_each(|seed| open(&mut sessions, &mut cx, *seed));
     let mut list: Vec<String> = sessions.slots.names.clone();
     list.push("10.0.0.6:1".to_owned());
     sessions.handle_seed_list(&mut cx, 7, &list);
@@ -100,7 +106,7 @@ fn sessions_follow_seed_list_changes() {
 fn dials_former_seeds_when_current_fail() {
     let (mut sessions, mut cx) = five_seeds();
     let first = opened(&poll(&mut sessions, &mut cx, 0));
-    first.iter().for_each(|seed| sessions.handle_opened(&mut cx, *seed));
+    first.iter().for_each(|seed| open(&mut sessions, &mut cx, *seed));
     let former = first[0];
     let current = [first[1], first[2]];
     let list: Vec<String> = current.iter().map(|seed| sessions.name_of(*seed).to_owned()).collect();
@@ -127,8 +133,8 @@ fn dials_former_seeds_when_current_fail() {
     }
     assert_eq!(dialled[..2].iter().filter(|seed| current.contains(seed)).count(), 2, "{dialled:?}");
     assert!(dialled.contains(&former), "{dialled:?}");
-    sessions.handle_opened(&mut cx, former);
-    sessions.handle_opened(&mut cx, current[0]);
+    open(&mut sessions, &mut cx, former);
+    open(&mut sessions, &mut cx, current[0]);
     sessions.handle_frame(&cx, current[0]);
     let _ = sessions.handle_cluster_id(&mut cx, Some(own.id), current[0], own);
     let effects = poll(&mut sessions, &mut cx, 71_000);
@@ -142,7 +148,7 @@ fn dials_former_seeds_when_current_fail() {
 fn silent_session_is_pinged_then_closed() {
     let (mut sessions, mut cx) = five_seeds();
     let seed = opened(&poll(&mut sessions, &mut cx, 0))[0];
-    sessions.handle_opened(&mut cx, seed);
+    open(&mut sessions, &mut cx, seed);
     assert!(!sessions.handle_cluster_id(
         &mut cx,
         None,
@@ -171,7 +177,7 @@ fn follows_cluster_of_initial_seed_list() {
     let other = ClusterId([2; 16]);
     sessions.handle_seed_list(&mut cx, 9, &["10.0.9.1:1".to_owned()]);
     for index in 0..3 {
-        sessions.handle_opened(&mut cx, SeedSlot(index));
+        open(&mut sessions, &mut cx, SeedSlot(index));
         assert!(sessions.handle_cluster_id(
             &mut cx,
             Some(own),

@@ -12,13 +12,13 @@ impl SeedSessions {
     pub(crate) fn supporting(&self, feature: Feature) -> Vec<SeedSlot> {
         let mut seeds: Vec<SeedSlot> = self
             .introduced()
-            .filter(|seed| self.slots.get(*seed).session.version.supports(feature))
+            .filter(|seed| self.is_usable(*seed) && self.version_of(*seed).supports(feature))
             .collect();
         seeds.sort_by_key(|seed| !self.slots.get(*seed).session.is_leader);
         seeds
     }
 
-    /// Returns the version of the session with `seed`. It is the first one until the seed has stated its own.
+    /// Returns the version of the session with `seed`. It is the oldest one until the seed has stated its own.
     pub(crate) fn version_of(&self, seed: SeedSlot) -> Version {
         self.slots.get(seed).session.version
     }
@@ -26,7 +26,7 @@ impl SeedSessions {
     /// Returns whether both the session with `seed` and its cluster have reached `feature`.
     pub(crate) fn has_reached(&self, seed: SeedSlot, feature: Feature) -> bool {
         let slot = self.slots.get(seed);
-        slot.session.version.min(slot.session.cluster_version).supports(feature)
+        slot.session.version.min(slot.session.cluster_version.unwrap_or_default()).supports(feature)
     }
 
     /// Returns the shortest lease that a seed has announced on its latest session.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use coterie_common::wire::message::{ClusterId, Registration, Roster, SessionMessage};
 use coterie_common::{
-    Address, Change, Epoch, Event, Incarnation, Instant, Member, MemberId, Message, Tags, Wire,
+    Address, Change, Epoch, Event, Incarnation, Instant, Member, MemberId, Message, Tags, Version, Wire,
 };
 use coterie_peer::core::{Config, ConnectionId, Effect, Input, Peer, SeedSlot};
 use rand::rngs::ChaCha8Rng;
@@ -76,6 +76,7 @@ impl Cluster {
             Input::Start,
             Input::SessionUp { seed: SEED },
             from_seed(SessionMessage::Cluster(Some(ClusterId([1; 16])))),
+            from_seed(SessionMessage::ClusterVersion(Version::LATEST)),
             from_seed(SessionMessage::Registered(Registration::Admitted {
                 incarnation: id.incarnation,
                 roster,
