@@ -14,9 +14,6 @@
 //! The updates name the campaigns that have failed or were interrupted, so that an election whose last candidate ends
 //! this way stays visible. After repeated failures of a leadership, `pauses` delays new campaigns in that election
 //! while it has a leader.
-//!
-//! Below cluster version 6, the campaigns that one entry adds to an election share a token. The peer therefore submits
-//! them one at a time. It cannot always know which campaigns the seeds still have, so it also never leads twice with one token.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,8 +51,6 @@ pub(crate) struct Elections {
     sequence: u64,
     /// The highest sequence number that needs no more sending.
     confirmed: u64,
-    /// The sequence number of the last `resubmit`. While it exceeds `confirmed`, the seeds may lack any campaign.
-    resubmitted: u64,
     resend: Resend,
     leaders: Arc<Leaders>,
     /// Whether a leader must hold a lease.
@@ -73,8 +68,6 @@ struct OwnCampaign {
     token: Option<u64>,
     /// When the campaign began to lead.
     elected_at: Option<Instant>,
-    /// The token with which this peer last began to lead the election, while this campaign had its `number`.
-    used_token: Option<u64>,
     /// The application's statement of why its leadership ends.
     claim: Option<String>,
 }
@@ -130,7 +123,7 @@ impl Elections {
     pub(crate) fn handle_leases_disabled(&mut self) {
         // No lease will begin, and the seeds may have ended the campaigns for lack of one.
         if std::mem::take(&mut self.needs_lease) && self.has_submitted() {
-            self.resubmit();
+            self.change_set();
         }
     }
 
@@ -147,14 +140,7 @@ impl Elections {
         } else {
             let before = self.campaigns.insert(
                 id,
-                OwnCampaign {
-                    election,
-                    number: None,
-                    token: None,
-                    elected_at: None,
-                    used_token: None,
-                    claim: None,
-                },
+                OwnCampaign { election, number: None, token: None, elected_at: None, claim: None },
             );
             return assert!(before.is_none(), "the shell reused {id:?}");
         };
@@ -250,34 +236,15 @@ impl Elections {
     /// Records the end of the lease that the shell publishes, or that there is none.
     ///
     /// The seeds end the campaigns of a member that has long had no lease, and do not notify it. When a lease begins,
-    /// the submitted campaigns are therefore sent again. One entry may add them all, so only the first campaign of each
-    /// election stays submitted across a time without a lease.
+    /// the submitted campaigns are therefore sent again. Those that the seeds still have keep their places.
     pub(crate) fn record_lease_end(&mut self, now: Instant, until: Option<Instant>) {
-        if self.lost.record_lease(now, until) {
-            let has_withdrawn = self.withdraw_later_campaigns();
-            if has_withdrawn || (until.is_some() && self.has_submitted()) {
-                self.resubmit();
-            }
+        if self.lost.record_lease(now, until) && until.is_some() && self.has_submitted() {
+            self.change_set();
         }
-    }
-
-    /// Withdraws each campaign that waits behind another of this peer, and returns whether there was one.
-    fn withdraw_later_campaigns(&mut self) -> bool {
-        let mut submitted: Vec<_> = self.campaigns.values_mut().filter(|it| it.number.is_some()).collect();
-        submitted.sort_by_key(|it| (it.token.is_none(), it.number));
-        let mut elections = BTreeSet::new();
-        let later = submitted.into_iter().filter(|it| !elections.insert(it.election.clone()));
-        later.filter_map(|it| it.number.take()).count() > 0
     }
 
     fn has_submitted(&self) -> bool {
         self.campaigns.values().any(|campaign| campaign.number.is_some())
-    }
-
-    /// Sends the set again, because the seeds may lack a part of it. The campaigns that they have keep their places.
-    fn resubmit(&mut self) {
-        self.change_set();
-        self.resubmitted = self.sequence;
     }
 
     /// Starts a new sequence number, and makes its update due.
@@ -304,7 +271,7 @@ impl Elections {
     /// Sends the set again after a history check. A rollback can discard waiting campaigns without changing a leader.
     pub(crate) fn handle_history_read(&mut self) {
         if self.sequence > 0 {
-            self.resubmit();
+            self.change_set();
         }
     }
 
@@ -439,23 +406,16 @@ impl Elections {
     pub(crate) fn submit(&mut self, now: Instant) {
         while let Some(id) = self.next_to_submit(now).filter(|_| !self.is_paused()) {
             self.change_set();
-            self.campaigns
-                .entry(id)
-                .and_modify(|it| (it.number, it.used_token) = (Some(self.sequence), None));
+            self.campaigns.entry(id).and_modify(|it| it.number = Some(self.sequence));
         }
     }
 
-    /// Returns the first campaign that is not submitted and may be. A campaign waits while another in its election is
-    /// unconfirmed, because one log entry would give both the same token.
+    /// Returns the first campaign that is not submitted and may be.
     fn next_to_submit(&self, now: Instant) -> Option<CampaignId> {
-        let is_unconfirmed = |number: u64| number.max(self.resubmitted) > self.confirmed;
-        let has_unconfirmed = |election: &str| {
-            self.campaigns.values().any(|it| it.election == election && it.number.is_some_and(is_unconfirmed))
-        };
         let is_delayed =
             |name: &String| self.pauses.delays(name, now, || !self.leaders.elections.contains_key(name));
         let mut campaigns = self.campaigns.iter().filter(|(_, it)| !is_delayed(&it.election));
-        campaigns.find(|(_, it)| it.number.is_none() && !has_unconfirmed(&it.election)).map(|(id, _)| *id)
+        campaigns.find(|(_, it)| it.number.is_none()).map(|(id, _)| *id)
     }
 
     /// Starts the leadership of each campaign of `me` that the seeds name as a leader. Ends any that they no longer
@@ -491,18 +451,11 @@ impl Elections {
         }
     }
 
-    /// Starts the leadership of a campaign. If this peer has already led with `token`, the campaign starts again instead.
+    /// Starts the leadership of a campaign.
     fn handle_elected(&mut self, cx: &mut Context, me: MemberId, id: CampaignId, token: u64) {
         let Some(campaign) = self.campaigns.get_mut(&id) else { return };
-        if campaign.used_token == Some(token) {
-            campaign.number = None;
-            return self.change_set();
-        }
         (campaign.token, campaign.elected_at) = (Some(token), Some(cx.now));
         let election = campaign.election.clone();
-        for campaign in self.campaigns.values_mut().filter(|it| it.election == election) {
-            campaign.used_token = Some(token);
-        }
         cx.emit(Effect::Campaign(
             id,
             CampaignState::Leading { member: me, token, needs_lease: self.needs_lease },

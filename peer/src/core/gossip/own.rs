@@ -85,7 +85,7 @@ impl OwnBroadcasts {
         }
         self.sent_to_older_at.filter(|at| now.since(*at) < BROADCAST_FLUSH_TIME_MAX)?;
         Some(
-            "leaving just after a broadcast, which may be lost; the neighbours' releases cannot confirm it"
+            "leaving just after a broadcast, which may be lost; neighbours of the JSON protocol cannot confirm it"
                 .to_owned(),
         )
     }

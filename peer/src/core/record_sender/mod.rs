@@ -162,9 +162,7 @@ impl<T: Default + PartialEq> RecordSender<T> {
         let error = ServiceError::from(rejection);
         let mut errors = update.contents.errors.clone();
         errors.extend(update.contents.items.iter().map(|item| (item.clone(), error.clone())));
-        // Seeds reject an empty record only if they do not support its kind. They then hold none.
-        let rejection = (!update.is_empty).then_some(error);
-        let decision = Decision { revision: update.revision, errors, rejection };
+        let decision = Decision { revision: update.revision, errors, rejection: Some(error) };
         self.outcomes.reject(decision);
         self.stop_repeating(now, sequence, true);
         true
@@ -313,7 +311,6 @@ impl<T: Default + PartialEq> RecordSender<T> {
         self.open.push_back(OpenUpdate {
             sequence: self.sequence,
             revision: self.revision,
-            is_empty: self.desired == T::default(),
             is_tentative: form == Form::Tentative && contents.form == Form::Tentative,
             is_committed: false,
             contents,

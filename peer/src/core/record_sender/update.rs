@@ -54,8 +54,6 @@ pub(crate) struct Contents {
 pub(super) struct OpenUpdate {
     pub(super) sequence: u64,
     pub(super) revision: u64,
-    /// Whether the record was that of a new member.
-    pub(super) is_empty: bool,
     /// Whether it has contents of a version that its recipients had not announced.
     pub(super) is_tentative: bool,
     /// Whether a seed has answered that it is committed. The errors of `contents` then include its refusals.

@@ -1,6 +1,5 @@
 //! Connects the token file of a running member to the sessions.
 
-use coterie_common::state::record::seeds_too_old;
 use coterie_common::wire::message::{Renewal, RenewalMessage, SessionMessage};
 use coterie_common::{Feature, Instant, Message};
 
@@ -24,11 +23,6 @@ impl Peer {
             return;
         }
         let seeds = self.seeds.supporting(Feature::TokenRenewals);
-        // A seed can support the version before it has identified itself, and `token_deadline` counts on that seed.
-        if seeds.is_empty() && self.seeds.are_all_older_than(Feature::TokenRenewals) {
-            let rejection = seeds_too_old("token renewals", Feature::TokenRenewals.version());
-            return self.token.renewal.warn_of_version(&mut self.cx, &rejection);
-        }
         let Some(token) = self.token.current().filter(|_| !seeds.is_empty()) else { return };
         let (sequence, attempt) = self.token.renewal.begin_attempt(&mut self.cx);
         let renewal = Renewal::new(self.membership.key(), member, sequence, token);

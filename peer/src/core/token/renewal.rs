@@ -20,8 +20,6 @@ struct Presentation {
     due: Instant,
     backoff: Backoff,
     is_recorded: bool,
-    /// Whether the operator was warned that the cluster is too old.
-    has_warned_of_version: bool,
 }
 
 /// This member's renewal, if its token file has changed since its admission.
@@ -40,13 +38,8 @@ impl TokenRenewal {
             cx.set_warning(NEW_TOKEN_REJECTED.about(ended.token), None);
         }
         self.sequence += 1;
-        self.presentation = token.map(|token| Presentation {
-            token,
-            due: cx.now,
-            backoff: RETRY,
-            is_recorded: false,
-            has_warned_of_version: false,
-        });
+        self.presentation =
+            token.map(|token| Presentation { token, due: cx.now, backoff: RETRY, is_recorded: false });
     }
 
     /// Presents the token again now. The cluster may have been upgraded, or restored to a state without the record.
@@ -89,28 +82,11 @@ impl TokenRenewal {
         }
         presentation.is_recorded = false;
         self.sequence += 1;
-        match rejection.reason {
-            RejectReason::NotAllowed | RejectReason::Limit => {
-                cx.set_warning(warning, Some(rejection.message().to_owned()));
-            }
-            RejectReason::BadRequest => {
-                cx.set_warning(warning, None);
-                self.warn_of_version(cx, &rejection);
-            }
-            _ => {}
-        }
-    }
-
-    /// Warns once per token that the cluster's version does not allow a renewal.
-    pub(crate) fn warn_of_version(&mut self, cx: &mut Context, rejection: &Rejection) {
-        if let Some(presentation) = &mut self.presentation
-            && !std::mem::replace(&mut presentation.has_warned_of_version, true)
-        {
-            cx.warn(format!(
-                "the seeds cannot record the new token {} before this peer's next join: {}",
-                presentation.token,
-                rejection.message()
-            ));
+        if matches!(
+            rejection.reason,
+            RejectReason::NotAllowed | RejectReason::Limit | RejectReason::BadRequest
+        ) {
+            cx.set_warning(warning, Some(rejection.message().to_owned()));
         }
     }
 }
