@@ -62,7 +62,6 @@ impl Election {
     ///
     /// - [`Error::Usage`] if the name is invalid. See [`LocalMember::election`].
     /// - [`Error::Limit`] if this member already has 32 campaigns, or the cluster has 256 other elections.
-    /// - [`Error::NeedsUpgrade`] if the cluster version is below 3.
     /// - [`Error::NotAllowed`] if the member's token does not allow the election.
     /// - [`Error::Refused`] if the seeds reject the campaign for another reason.
     /// - [`Error::Ended`] if this member has left or stopped.
@@ -114,7 +113,7 @@ fn campaign_error(rejection: Rejection) -> Error {
     match rejection.reason {
         RejectReason::NotAllowed => Error::NotAllowed(rejection.detail),
         RejectReason::Limit => Error::Limit(rejection.detail),
-        // A valid campaign is a bad request only to a cluster that does not support elections.
+        // A valid campaign is a bad request only to a cluster whose version is too low for it.
         RejectReason::BadRequest => Error::NeedsUpgrade(rejection.detail),
         _ => Error::Refused(rejection.to_string()),
     }

@@ -49,6 +49,8 @@ pub enum Error {
     #[error("{0}")]
     Limit(String),
     /// The call needs a higher cluster version. Retry after an operator has run `coterie upgrade`.
+    ///
+    /// Every call of this release works in each cluster that a member can join.
     #[error("{0}")]
     NeedsUpgrade(String),
     /// The scope of the member's token does not allow the service, address, election, shard group or tag. The text says

@@ -33,11 +33,10 @@ impl LocalMember {
     /// - [`Error::Usage`] if a field is invalid.
     /// - [`Error::Limit`] if the instance, this member's instances or the cluster's would exceed a limit or a quota.
     /// - [`Error::NotAllowed`] if the member's token does not allow the service or the address.
-    /// - [`Error::NeedsUpgrade`] if the cluster version is below 5.
     /// - [`Error::Unsure`] if the change is not committed within 10 s, for example because there is no quorum.
     /// - [`Error::Ended`] if this member has stopped.
     ///
-    /// After `NeedsUpgrade` or `Unsure`, the member keeps the change and commits it as soon as it can. After the other
+    /// After `Unsure`, the member keeps the change and commits it as soon as it can. After the other
     /// errors, it keeps the instance that had the ID before, if there was one.
     ///
     /// # Cancellation

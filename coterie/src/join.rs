@@ -128,7 +128,7 @@ impl Join {
     /// as a child that got its deadline, or if this process may be checkpointed and restored.
     ///
     /// A missing or restarted peer delays neither the join nor the work. The member reconnects, and has a health warning
-    /// meanwhile. It needs Linux 5.4 and cluster version 8; otherwise a crash costs the lease.
+    /// meanwhile. It needs Linux 5.4; otherwise a crash costs the lease.
     pub fn witness(mut self, socket: impl Into<PathBuf>) -> Self {
         let socket = socket.into();
         // The application may change its working directory.
@@ -177,7 +177,7 @@ impl Join {
     /// and shards. If its host has failed, those wait for the same time. A crash of the process is detected as quickly
     /// as without a tolerance.
     ///
-    /// It needs cluster version 7, and has no effect if the seeds grant leases.
+    /// It has no effect if the seeds grant leases.
     pub fn pause_tolerance(mut self, time: Duration) -> Self {
         self.core.pause_tolerance = time;
         self

@@ -422,7 +422,7 @@ impl LocalMember {
     /// - [`Error::NotAllowed`] if the member's token does not allow a tag. The member keeps its former tags.
     /// - [`Error::Limit`] if the tags exceed 16 KiB only with those that the token fixes.
     /// - [`Error::Refused`] if the seeds reject the tags, for example because the tags of all members together would
-    ///   exceed a limit. They share 512 KiB. From cluster version 5 on, only the bytes above 256 per member count.
+    ///   exceed a limit. They share 512 KiB. Only the bytes above 256 per member count.
     /// - [`Error::Unsure`] if the tags are not committed within 10 s, for example because there is no quorum.
     /// - [`Error::Ended`] if this member has stopped.
     ///

@@ -71,7 +71,6 @@ impl ShardGroup {
     /// - [`Error::Limit`] if this member already has 32 candidacies, or the cluster has the maximum number of groups,
     ///   shards or candidacies.
     /// - [`Error::NotAllowed`] if the member's token does not allow the group.
-    /// - [`Error::NeedsUpgrade`] if the cluster version is below 5.
     /// - [`Error::Ended`] if this member is leaving or has stopped.
     ///
     /// # Cancellation
@@ -96,7 +95,6 @@ impl ShardGroup {
     /// - [`Error::Usage`] if the name or the number of shards is invalid.
     /// - [`Error::Refused`] if the group's candidates use another number of shards.
     /// - [`Error::Limit`] if this member already watches 224 other groups.
-    /// - [`Error::NeedsUpgrade`] if the seeds run a release without shard groups.
     /// - [`Error::Ended`] if this member has stopped.
     ///
     /// # Cancellation
@@ -125,7 +123,7 @@ fn to_error(rejection: Rejection) -> Error {
     match rejection.reason {
         RejectReason::NotAllowed => Error::NotAllowed(rejection.detail),
         RejectReason::Limit => Error::Limit(rejection.detail),
-        // A valid request is a bad one only to a cluster that does not support shard groups.
+        // A valid request is a bad one only to a cluster whose version is too low for it.
         RejectReason::BadRequest => Error::NeedsUpgrade(rejection.detail),
         RejectReason::Ended => Error::Ended,
         _ => Error::Refused(rejection.detail),

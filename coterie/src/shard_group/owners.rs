@@ -107,16 +107,12 @@ impl OwnerChanges {
     ///
     /// Dropping the future loses no change, so the method is safe to use in `select!`.
     pub async fn next(&mut self) -> Option<ShardOwners> {
-        let mut state = self.watch.current().filter(|_| self.is_new);
+        let current = self.watch.current().filter(|_| self.is_new);
         self.is_new = false;
-        while state.is_none() {
-            match self.watch.next().await.map_err(to_error) {
-                Ok(next) => state = Some(next),
-                Err(Error::Ended) => return None,
-                // The seeds were replaced by an older release, and may be upgraded again.
-                Err(_) => {}
-            }
-        }
-        Some(ShardOwners { hash: self.hash.clone(), state })
+        let state = match current {
+            Some(state) => state,
+            None => self.watch.next().await.ok()?,
+        };
+        Some(ShardOwners { hash: self.hash.clone(), state: Some(state) })
     }
 }

@@ -12,7 +12,7 @@ use crate::member::LocalMember;
 /// abort it on a loss. A shard that you drop without a request is granted again, possibly to this member.
 ///
 /// If you drop a shard that way five times in a row, each within 5 s of taking it, its work counts as failing. This
-/// candidacy then does not get it for a pause that doubles from 1 s to a minute. From cluster version 6, another
+/// candidacy then does not get it for a pause that doubles from 1 s to a minute. Another
 /// candidate owns it meanwhile. Slower work counts as failing only if you call [`fail`](Self::fail), or a
 /// panic drops the shard.
 ///

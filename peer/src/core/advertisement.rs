@@ -12,7 +12,7 @@ use coterie_common::{
 
 use crate::core::context::Context;
 use crate::core::effect::ServiceNotes;
-use crate::core::record_sender::{Contents, Form, Header, ItemErrors, RecordSender};
+use crate::core::record_sender::{Contents, Header, ItemErrors, RecordSender};
 
 /// The advertisement that the application wants, and its progress.
 #[derive(Clone, Debug, Default)]
@@ -120,25 +120,16 @@ impl OwnAdvertisement {
 
     /// Returns the attempt number and the update of `me`, if one is due.
     #[must_use]
-    pub(crate) fn poll_update(
-        &mut self,
-        now: Instant,
-        me: MemberId,
-        accepted: &Result<Form, Rejection>,
-    ) -> Option<(usize, OwnAction)> {
-        self.sender.poll_update(now, me, accepted, build)
+    pub(crate) fn poll_update(&mut self, now: Instant, me: MemberId) -> Option<(usize, OwnAction)> {
+        self.sender.poll_update(now, me, build)
     }
 }
 
-/// Builds an update. Only the full form has the reasons.
+/// Builds an update.
 fn build((advertisement, reasons): &(Advertisement, HealthReasons), header: Header) -> (OwnAction, Contents) {
     let mut update = ServiceUpdate::new(header.member, header.sequence, advertisement.clone());
-    let mut contents =
+    update.reasons = reasons.clone();
+    let contents =
         Contents { items: advertisement.services.keys().cloned().collect(), ..Contents::default() };
-    match header.form {
-        _ if reasons.is_empty() => {}
-        Form::Full => (update.reasons, contents.form) = (reasons.clone(), Form::Full),
-        Form::Basic | Form::Tentative => contents.is_reduced = true,
-    }
     (OwnAction::Services(update), contents)
 }

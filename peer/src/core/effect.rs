@@ -143,7 +143,7 @@ impl std::fmt::Display for LossReason {
     }
 }
 
-/// What explains an advertisement. A cluster below version 6 gets neither part.
+/// What explains an advertisement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceNotes {
     /// Why services are unhealthy.

@@ -309,7 +309,7 @@ impl Elections {
     }
 
     /// Rejects the campaigns that the seeds have not confirmed.
-    pub(crate) fn reject_unconfirmed(&mut self, cx: &mut Context, rejection: &Rejection) {
+    fn reject_unconfirmed(&mut self, cx: &mut Context, rejection: &Rejection) {
         let confirmed = self.confirmed;
         let is_new = |_: &CampaignId, campaign: &mut OwnCampaign| {
             campaign.token.is_none() && campaign.number.is_some_and(|number| number > confirmed)

@@ -306,10 +306,9 @@ impl Peer {
         self.shard_groups.held()
     }
 
-    /// Returns the newest known state of a subscribed topic, or the reason why the seeds cannot serve it. The result is
-    /// `None` until either is known. The state may lag behind the Raft log.
-    pub fn topic(&self, topic: &Topic) -> Option<Result<Arc<TopicState>, Rejection>> {
-        self.topics.state(topic).cloned().map(Ok).or_else(|| self.unsupported(topic.kind).map(Err))
+    /// Returns the newest known state of a subscribed topic, or `None` before its first push. It may lag behind the Raft log.
+    pub fn topic(&self, topic: &Topic) -> Option<&Arc<TopicState>> {
+        self.topics.state(topic)
     }
 
     /// Returns the newest known state of each topic in use.

@@ -8,7 +8,7 @@ use coterie_common::state::record::{Record, Refusals};
 use coterie_common::wire::message::OwnAction;
 use coterie_common::{Instant, MemberId, Rejection};
 
-use crate::core::record_sender::{Contents, Form, Header, RecordSender};
+use crate::core::record_sender::{Contents, Header, RecordSender};
 
 /// The time after a pause within which a peer reconnects and learns of its removal.
 const REMOVAL_KNOWN_WITHIN: Duration = Duration::from_secs(10);
@@ -47,13 +47,8 @@ impl Tolerance {
 
     /// Returns the attempt number and the update of `me`, if one is due.
     #[must_use]
-    pub(crate) fn poll_update(
-        &mut self,
-        now: Instant,
-        me: MemberId,
-        accepted: &Result<Form, Rejection>,
-    ) -> Option<(usize, OwnAction)> {
-        self.sender.poll_update(now, me, accepted, |tolerance, header| {
+    pub(crate) fn poll_update(&mut self, now: Instant, me: MemberId) -> Option<(usize, OwnAction)> {
+        self.sender.poll_update(now, me, |tolerance, header| {
             let record = Record::PauseTolerance(u32::try_from(tolerance.as_millis()).unwrap_or(u32::MAX));
             (Header { sequence: me.incarnation.0, ..header }.with(record), Contents::default())
         })

@@ -47,10 +47,6 @@ impl Topics {
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Returns the newest known state of `topic`.
     pub(crate) fn state(&self, topic: &Topic) -> Option<&Arc<TopicState>> {
         self.0.get(topic)?.current.as_ref()
@@ -118,13 +114,13 @@ impl Topics {
         }
     }
 
-    /// Returns the messages that make the subscriptions at the seeds match the topics in use. `seeds_for` lists the seeds
-    /// that can serve a topic.
+    /// Returns the messages that make the subscriptions at the seeds match the topics in use. `seeds` lists the seeds
+    /// that can serve them.
     #[must_use]
     pub(crate) fn poll_subscriptions(
         &mut self,
         is_open: impl Fn(SeedSlot) -> bool,
-        seeds_for: impl Fn(&Topic) -> Vec<SeedSlot>,
+        seeds: impl Fn() -> Vec<SeedSlot>,
     ) -> Vec<(SeedSlot, SessionMessage)> {
         let mut messages = Vec::new();
         self.0.values_mut().for_each(|subscription| subscription.sessions.retain(|seed, _| is_open(*seed)));
@@ -134,7 +130,7 @@ impl Topics {
             );
         }
         for (topic, subscription) in &mut self.0 {
-            for seed in seeds_for(topic) {
+            for seed in seeds() {
                 subscription.sessions.entry(seed).or_insert_with(|| {
                     messages.push((seed, SessionMessage::Subscribe(topic.clone())));
                     SessionCopy::default()
@@ -172,7 +168,7 @@ mod tests {
 
     /// Returns the seeds at which a poll subscribes.
     fn subscribe(topics: &mut Topics) -> Vec<SeedSlot> {
-        topics.poll_subscriptions(|_| true, |_| SEEDS.to_vec()).into_iter().map(|(seed, _)| seed).collect()
+        topics.poll_subscriptions(|_| true, || SEEDS.to_vec()).into_iter().map(|(seed, _)| seed).collect()
     }
 
     /// Returns a subscription at two seeds, of which the first has pushed epoch 7.

@@ -89,9 +89,7 @@ pub(super) async fn keep_holding_shards(candidacies: Candidacies, group: ShardGr
             );
             backoff.reset();
         }
-        // A cluster that needs an upgrade rejects the candidacy without a log entry, so frequent retries are cheap.
-        let delay = if rejection.reason == RejectReason::BadRequest { RETRY.0 } else { backoff.next_delay() };
         last_rejection = Some(rejection);
-        tokio::time::sleep(delay).await;
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }

@@ -157,7 +157,7 @@ pub struct MemberArgs {
     /// Stay a member through a pause or a network outage of this length, up to 60s [example: 6s]
     ///
     /// A silent member leaves service discovery at once, but keeps its leaderships and shards for this time. A crash is
-    /// detected as quickly as without it. It needs cluster version 7, and has no effect if the seeds grant leases.
+    /// detected as quickly as without it. It has no effect if the seeds grant leases.
     #[arg(long, value_name = "TIME", env = "COTERIE_PAUSE_TOLERANCE", value_parser = parse_pause_tolerance)]
     #[arg(help_heading = "Membership")]
     pause_tolerance: Option<Duration>,

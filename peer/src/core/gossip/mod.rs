@@ -4,7 +4,7 @@
 //! fetches it once. Neighbours summarize the sequence numbers that they hold of each origin, and request what they lack.
 //! That is the anti-entropy of Demers et al., *Epidemic algorithms*, PODC 1987. A gap that stays becomes a notice.
 //!
-//! With a neighbour before version 6, only a new link is repaired, from a list of the recent rumors' IDs.
+//! The rumors of a JSON member have no numbers. Only a new native link repairs them, from a list of their IDs.
 //!
 //! This module reads the context, membership and the overlay. It does not depend on failure detection: it forwards on
 //! every open link.
@@ -27,7 +27,7 @@ use coterie_common::base::limits::{
     RUMOR_AGE_MAX, VIA_BYTES_MAX,
 };
 use coterie_common::wire::message::{LinkMessage, Rumor, RumorId, SyncMessage};
-use coterie_common::{Epoch, EventLine, Feature, Instant, MemberId, Message, RunId, Wire};
+use coterie_common::{Epoch, EventLine, Instant, MemberId, Message, RunId, Wire};
 
 use fetch::Fetcher;
 use own::{Audience, OwnBroadcasts};
@@ -74,7 +74,7 @@ pub(crate) struct Gossip {
     sequence_base: u64,
     /// Rumors whose origin is newer than the view, each with its arrival time and source.
     early: VecDeque<(Instant, Rumor, RumorSource)>,
-    /// The neighbours of version 6. Invariant: `fetcher` has the same ones.
+    /// The native neighbours. Invariant: `fetcher` has the same ones.
     synced: BTreeMap<MemberId, SyncedLink>,
     fetcher: Fetcher,
     /// The links of the last neighbours that left. The leave may have overtaken their queued rumors.
@@ -105,9 +105,7 @@ impl Gossip {
             report_missed(cx, Missed { origin: None, count: 1, cause: MissCause::Rejoined });
         }
         // Other members may lack the discarded broadcasts. A number that is stated and never sent gives them a notice.
-        if std::mem::take(&mut self.has_discarded_own)
-            && cx.config.max_version.supports(Feature::BroadcastRepair)
-        {
+        if std::mem::take(&mut self.has_discarded_own) {
             let sequence = self.next_sequence(cx, members, me, Audience::Empty);
             self.rumors.origins.skip_own(cx.now, me, sequence);
         }
@@ -132,7 +130,7 @@ impl Gossip {
         sequence
     }
 
-    /// Remembers the link of a neighbour that has left. An older one does not wait until this peer has its rumors.
+    /// Remembers the link of a neighbour that has left. Its leave may have overtaken its rumors.
     pub(crate) fn handle_neighbour_left(&mut self, link: &Link) {
         self.left.truncate(LEFT_LINKS_KEPT - 1);
         self.left.push_front(link.clone());
@@ -197,7 +195,7 @@ impl Gossip {
             return false;
         }
         let MemberId { address: origin, incarnation } = me;
-        let sequence = self.next_sequence(cx, members, me, audience(cx, members, overlay));
+        let sequence = self.next_sequence(cx, members, me, audience(members, overlay));
         let id = RumorId::of(origin, incarnation, sequence, &content);
         let rumor = Rumor { id, origin, incarnation, sequence, via, content, proof: None };
         let rumor = if cx.config.signs { rumor.signed(members.key()) } else { rumor };
@@ -284,23 +282,23 @@ impl Gossip {
             && age < RUMOR_AGE_MAX.get() / 8 * 7;
         let (mut plain, mut with_age, mut announced) = (Vec::new(), Vec::new(), Vec::new());
         for link in overlay.links() {
-            let group = match (link.syncs, link.wire) {
-                (true, _) if is_announced => &mut announced,
-                (true, _) if age.is_zero() => &mut plain,
-                (true, _) => &mut with_age,
+            let group = match link.wire {
+                Wire::Native if is_announced => &mut announced,
+                Wire::Native if age.is_zero() => &mut plain,
+                Wire::Native => &mut with_age,
                 // Without its age, a rumor from before the join would start a new lifetime there.
-                (false, Wire::Json)
+                Wire::Json
                     if source.is_some_and(|it| {
                         self.rumors.origins.is_before_join(rumor.origin_id(), it.sent_at)
                     }) =>
                 {
                     continue;
                 }
-                (false, Wire::Json) if std::str::from_utf8(&rumor.content).is_err() => continue,
-                (false, _) => &mut plain,
+                Wire::Json if std::str::from_utf8(&rumor.content).is_err() => continue,
+                Wire::Json => &mut plain,
             };
-            // Only `Want` consults the record, and a neighbour of version 6 does not use that for numbered rumors.
-            let is_new = if link.syncs && rumor.sequence != 0 {
+            // Only `Want` consults the record, and a native neighbour does not use that for numbered rumors.
+            let is_new = if link.wire == Wire::Native && rumor.sequence != 0 {
                 source.is_none_or(|source| source.link != link.number && link.id != rumor.origin_id())
             } else {
                 self.rumors.mark_crossed(rumor.id, link.number)
@@ -367,7 +365,7 @@ impl Gossip {
         let Some(own) = self.own.as_mut().filter(|_| members.is_member()) else { return true };
         if own.unconfirmed().is_some() {
             own.hurry();
-            own.record_audience(audience(cx, members, overlay));
+            own.record_audience(audience(members, overlay));
         }
         own.unconfirmed().is_none()
             || cx.now >= *self.flush_until.get_or_insert(cx.now + BROADCAST_FLUSH_TIME_MAX)
@@ -390,8 +388,8 @@ impl Gossip {
     // ---- repair by IDs ----
 
     /// Sends a neighbour the IDs of the recent rumors that no summary covers. Both ends of a new native link do this.
-    pub(crate) fn send_recent(&mut self, cx: &mut Context, overlay: &Overlay, to: ConnectionId) {
-        let recent = self.rumors.recent(cx.now, !overlay.link_on(to).is_some_and(|link| link.syncs));
+    pub(crate) fn send_recent(&mut self, cx: &mut Context, to: ConnectionId) {
+        let recent = self.rumors.recent(cx.now);
         cx.send(to, Message::Link(LinkMessage::Recent(recent)));
     }
 
@@ -428,14 +426,14 @@ impl Gossip {
 }
 
 /// Returns what this peer's neighbours can confirm now.
-fn audience(cx: &Context, members: &Membership, overlay: &Overlay) -> Audience {
-    let may_confirm = overlay.links().len() == 0 || overlay.links().any(|link| link.syncs);
+fn audience(members: &Membership, overlay: &Overlay) -> Audience {
+    let may_confirm = overlay.links().len() == 0 || overlay.links().any(|link| link.wire == Wire::Native);
     if members.view().len() <= 1 {
         Audience::Empty
-    } else if may_confirm && cx.config.max_version.supports(Feature::BroadcastRepair) {
+    } else if may_confirm {
         Audience::Confirming
     } else {
-        Audience::Older
+        Audience::JsonOnly
     }
 }
 

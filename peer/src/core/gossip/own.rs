@@ -14,8 +14,8 @@ const STATEMENT_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) enum Audience {
     /// The view has no other member.
     Empty,
-    /// No neighbour sends confirmations.
-    Older,
+    /// Every neighbour uses the JSON protocol, which has no confirmations.
+    JsonOnly,
     /// A neighbour sends confirmations, or there is no link yet.
     Confirming,
 }
@@ -34,7 +34,7 @@ pub(super) struct OwnBroadcasts {
     confirmed: u64,
     /// The time of the last broadcast, and of the last that went only to neighbours that send no confirmations.
     sent_at: Instant,
-    sent_to_older_at: Option<Instant>,
+    sent_to_json_at: Option<Instant>,
 }
 
 impl OwnBroadcasts {
@@ -48,7 +48,7 @@ impl OwnBroadcasts {
             state_at: Instant::START,
             confirmed: before,
             sent_at: Instant::START,
-            sent_to_older_at: None,
+            sent_to_json_at: None,
         }
     }
 
@@ -61,7 +61,7 @@ impl OwnBroadcasts {
     pub(super) fn record_audience(&mut self, audience: Audience) {
         match audience {
             Audience::Confirming => return,
-            Audience::Older => self.sent_to_older_at = Some(self.sent_at),
+            Audience::JsonOnly => self.sent_to_json_at = Some(self.sent_at),
             Audience::Empty => {}
         }
         self.confirmed = self.sent.high;
@@ -83,7 +83,7 @@ impl OwnBroadcasts {
                 "leaving although no neighbour has confirmed {count} of this peer's broadcasts; they may be lost"
             ));
         }
-        self.sent_to_older_at.filter(|at| now.since(*at) < BROADCAST_FLUSH_TIME_MAX)?;
+        self.sent_to_json_at.filter(|at| now.since(*at) < BROADCAST_FLUSH_TIME_MAX)?;
         Some(
             "leaving just after a broadcast, which may be lost; neighbours of the JSON protocol cannot confirm it"
                 .to_owned(),

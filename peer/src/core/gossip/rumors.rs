@@ -174,12 +174,12 @@ impl Rumors {
         known.served.insert(link).then(|| (known.rumor.clone(), known.sent_at.age_ms(now)))
     }
 
-    /// Returns the IDs of the rumors to offer to a new neighbour, newest last.
-    pub(super) fn recent(&mut self, now: Instant, with_numbered: bool) -> Vec<RumorId> {
+    /// Returns the IDs of the unnumbered rumors to offer to a new neighbour, newest last.
+    pub(super) fn recent(&mut self, now: Instant) -> Vec<RumorId> {
         self.evict_expired(now);
-        let is_offered = |(at, id): &&(Instant, RumorId)| match self.known.get(id) {
-            Some(known) if known.rumor.sequence != 0 => with_numbered && known.is_current(now),
-            Some(_) | None => now.since(*at) <= unnumbered_offer_time(),
+        let is_offered = |(at, id): &&(Instant, RumorId)| {
+            self.known.get(id).is_none_or(|known| known.rumor.sequence == 0)
+                && now.since(*at) <= unnumbered_offer_time()
         };
         let skip = self.order.len().saturating_sub(RECENT_MAX.get());
         self.order.iter().skip(skip).filter(is_offered).map(|(_, id)| *id).collect()
@@ -358,9 +358,8 @@ mod tests {
         rumors.insert_fresh(Instant::START, &bare, None);
         rumors.insert_fresh(Instant::START, &rumor(1, 5), None);
         let at = |part| Instant::START + RUMOR_AGE_MAX.get() / 8 * part + Duration::from_nanos(1);
-        assert_eq!(rumors.recent(Instant::START, true), [bare.id, rumor(1, 5).id]);
-        assert_eq!(rumors.recent(at(1), true), [rumor(1, 5).id]);
-        assert_eq!(rumors.recent(at(8), true), []);
+        assert_eq!(rumors.recent(Instant::START), [bare.id]);
+        assert_eq!(rumors.recent(at(1)), []);
         assert!(rumors.get(at(8), bare.id).is_none());
     }
 
@@ -381,15 +380,13 @@ mod tests {
     #[test]
     fn recent_list_is_bounded() {
         let mut rumors = Rumors::default();
-        for incarnation in 1..=RECENT_MAX.get() as u64 + 5 {
-            let incarnation = Incarnation(incarnation);
-            let id = RumorId::of(rumor(1, 1).origin, incarnation, 1, b"x");
-            assert_eq!(
-                rumors.insert_fresh(Instant::START, &Rumor { id, incarnation, ..rumor(1, 1) }, None),
-                Receipt::New
-            );
+        for number in 0..RECENT_MAX.get() + 5 {
+            let content = Bytes::from(number.to_string());
+            let id = RumorId::of_content(&content);
+            let bare = Rumor { id, incarnation: Incarnation::NONE, sequence: 0, content, ..rumor(1, 1) };
+            assert_eq!(rumors.insert_fresh(Instant::START, &bare, None), Receipt::New);
         }
-        let recent = rumors.recent(Instant::START, true);
+        let recent = rumors.recent(Instant::START);
         assert_eq!(recent.len(), RECENT_MAX.get());
         assert_eq!(recent.last(), rumors.order.back().map(|(_, id)| id), "the newest rumors are offered");
         let offered = (0..=RECENT_MAX.get() as u64).map(|n| rumor(n, 7).id).collect();

@@ -1,10 +1,10 @@
-//! The exchange of [`SyncMessage`]s with the neighbours of version 6.
+//! The exchange of [`SyncMessage`]s with the native neighbours.
 
 use std::collections::BTreeMap;
 
 use coterie_common::base::limits::MEMBERS_MAX;
 use coterie_common::wire::message::{LinkMessage, OriginSummary, Span, SyncMessage};
-use coterie_common::{Address, Epoch, MemberId, Message};
+use coterie_common::{Address, Epoch, MemberId, Message, Wire};
 
 use super::fetch::{Request, SPANS_MAX};
 use super::origin::Origin;
@@ -179,7 +179,7 @@ impl Gossip {
 
     /// Forgets the links that have ended, and sends the whole summary on those that are new or may have lost frames.
     fn follow_links(&mut self, cx: &mut Context, members: &Membership, overlay: &Overlay) {
-        let links = || overlay.links().filter(|link| link.syncs);
+        let links = || overlay.links().filter(|link| link.wire == Wire::Native);
         if links().map(|link| Some(link.number)).eq(self.synced.values().map(|link| link.number)) {
             return;
         }

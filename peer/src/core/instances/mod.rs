@@ -1,10 +1,7 @@
 //! The instances that this peer registers.
 //!
-//! At cluster version 6, an update that follows a complete one has only its difference from the catalog. If the seeds
-//! cannot apply that, the peer sends the whole record under a new sequence number. `basic` builds the record for an
-//! older cluster.
-
-mod basic;
+//! An update that follows a complete one has only its difference from the catalog. If the seeds
+//! cannot apply that, the peer sends the whole record under a new sequence number.
 
 use std::sync::Arc;
 
@@ -17,7 +14,7 @@ use coterie_common::{
 };
 
 use crate::core::context::Context;
-use crate::core::record_sender::{Contents, Decision, Form, Header, ItemErrors, Outcomes, RecordSender};
+use crate::core::record_sender::{Contents, Decision, Header, Outcomes, RecordSender};
 
 /// This peer's record of instances.
 #[derive(Clone, Debug, Default)]
@@ -90,20 +87,15 @@ impl Instances {
                 self.sender.handle_committed(now, sequence, errors);
             }
             // The next update is whole, because the catalog does not show these changes.
-            Err(_) if sent.is_some_and(|it| it.form == Form::Full) => self.sender.restart(),
+            Err(_) if sent.is_some_and(|it| it.is_difference) => self.sender.restart(),
             Err(rejection) => _ = self.sender.handle_rejected(now, sequence, &rejection),
         }
     }
 
     /// Returns the attempt number and the update of `me`, if one is due.
     #[must_use]
-    pub(crate) fn poll_update(
-        &mut self,
-        now: Instant,
-        me: MemberId,
-        accepted: &Result<Form, Rejection>,
-    ) -> Option<(usize, OwnAction)> {
-        self.sender.poll_update(now, me, accepted, |desired, header| build(desired, &self.shown, header))
+    pub(crate) fn poll_update(&mut self, now: Instant, me: MemberId) -> Option<(usize, OwnAction)> {
+        self.sender.poll_update(now, me, |desired, header| build(desired, &self.shown, header))
     }
 
     /// Forgets the causes once the seeds have decided about their changes.
@@ -120,19 +112,13 @@ fn build(
     shown: &[Arc<ServiceInstance>],
     header: Header,
 ) -> (OwnAction, Contents) {
-    if header.form == Form::Basic {
-        let (record, errors) = basic::record(desired, shown);
-        let contents =
-            Contents { form: Form::Basic, is_reduced: record != desired, items: ids_of(&record), errors };
-        return (header.with(whole(&record)), contents);
+    match header.base.and_then(|base| InstanceChanges::of(base, differing_ids(shown, desired), desired)) {
+        Some(changes) => {
+            let contents = Contents { is_difference: true, items: ids_of(&changes.changed) };
+            (header.with(Record::InstanceChanges(changes)), contents)
+        }
+        None => (header.with(whole(desired)), Contents { is_difference: false, items: ids_of(desired) }),
     }
-    let base = header.base.filter(|_| header.form == Form::Full);
-    let (form, items, record) =
-        match base.and_then(|base| InstanceChanges::of(base, differing_ids(shown, desired), desired)) {
-            Some(changes) => (Form::Full, ids_of(&changes.changed), Record::InstanceChanges(changes)),
-            None => (basic::lowest_form(desired), ids_of(desired), whole(desired)),
-        };
-    (header.with(record), Contents { form, is_reduced: false, items, errors: ItemErrors::new() })
 }
 
 fn whole(instances: &[Arc<ServiceInstance>]) -> Record {

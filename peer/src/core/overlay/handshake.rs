@@ -15,7 +15,7 @@
 
 use coterie_common::base::limits::LINKS_MAX;
 use coterie_common::wire::message::{CloseReason, LinkMessage, Rumor};
-use coterie_common::{Address, EventLine, Instant, MemberId, Message, RunId, Wire};
+use coterie_common::{Address, Build, EventLine, Instant, MemberId, Message, RunId, Wire};
 
 use super::link::{Direction, Hello, Link, LinkNumber, Purpose};
 use super::pending_hellos::HeldHello;
@@ -238,12 +238,10 @@ impl Overlay {
             }
             self.links_made += 1;
             let number = LinkNumber(self.links_made);
-            let syncs = wire == Wire::Native;
             let link = Link {
                 id,
                 run_id,
                 wire,
-                syncs,
                 number,
                 connection,
                 older: Vec::new(),
@@ -393,9 +391,7 @@ fn check_hello(members: &Membership, hello: Hello, me: Address) -> HelloVerdict 
 
 /// States this peer's versions, which precede its `HELLO`.
 fn state_versions(cx: &mut Context, to: ConnectionId) {
-    if let Some(message) = Message::announcement(cx.config.max_version) {
-        cx.send(to, message);
-    }
+    cx.send(to, Message::Versions(Build::own(cx.config.max_version)));
 }
 
 /// Builds this peer's `HELLO`. `is_repair` is true if the seeds ordered the dial.

@@ -25,8 +25,6 @@ pub(crate) struct Link {
     pub(crate) run_id: RunId,
     /// The neighbour's encoding.
     pub(crate) wire: Wire,
-    /// Whether both ends compare and repair broadcasts as in version 6. A JSON member does not.
-    pub(crate) syncs: bool,
     /// The link's number.
     pub(crate) number: LinkNumber,
     /// The newest connection, to which this peer writes.

@@ -26,7 +26,7 @@ use crate::core::resend::{REJECTED_RESEND, Resend};
 pub(crate) use outcomes::Decision;
 pub use outcomes::{ItemErrors, Outcomes};
 use update::OpenUpdate;
-pub(crate) use update::{Contents, Form, Header};
+pub(crate) use update::{Contents, Header};
 
 /// How long a change waits for the answer to the update before it.
 const ANSWER_WAIT: Duration = Duration::from_millis(200);
@@ -53,8 +53,6 @@ pub(crate) struct RecordSender<T> {
     /// The sequence number that the catalog shows for `sent_as`, or 0.
     shown: u64,
     outcomes: Outcomes,
-    /// Whether the cluster has proved too old for a part of the record. The form is then basic until it can be full.
-    is_reduced: bool,
     /// When to send a new update, because the last one was not accepted completely.
     retry_at: Option<Instant>,
     resend: Resend,
@@ -130,7 +128,7 @@ impl<T: Default + PartialEq> RecordSender<T> {
     pub(crate) fn handle_committed(&mut self, now: Instant, sequence: u64, refused: ItemErrors) {
         if let Some(update) = self.take_answer(sequence) {
             update.is_committed = true;
-            update.contents.errors.extend(refused);
+            update.refused = refused;
         }
         self.complete(now);
     }
@@ -154,14 +152,8 @@ impl<T: Default + PartialEq> RecordSender<T> {
             return false;
         }
         let Some(update) = self.take_answer(sequence) else { return false };
-        if update.is_tentative {
-            self.is_reduced = true;
-            self.restart();
-            return false;
-        }
         let error = ServiceError::from(rejection);
-        let mut errors = update.contents.errors.clone();
-        errors.extend(update.contents.items.iter().map(|item| (item.clone(), error.clone())));
+        let errors = update.contents.items.iter().map(|item| (item.clone(), error.clone())).collect();
         let decision = Decision { revision: update.revision, errors, rejection: Some(error) };
         self.outcomes.reject(decision);
         self.stop_repeating(now, sequence, true);
@@ -196,9 +188,9 @@ impl<T: Default + PartialEq> RecordSender<T> {
     fn complete(&mut self, now: Instant) {
         while let Some(update) = self.open.pop_front_if(|it| it.is_committed && it.sequence <= self.shown) {
             // A scope does not change while this peer is a member.
-            let is_retryable = update.contents.errors.values().any(|it| matches!(it, ServiceError::Limit(_)));
+            let is_retryable = update.refused.values().any(|it| matches!(it, ServiceError::Limit(_)));
             self.stop_repeating(now, update.sequence, is_retryable);
-            self.outcomes.commit(update.revision, update.contents.errors);
+            self.outcomes.commit(update.revision, update.refused);
         }
     }
 
@@ -209,8 +201,8 @@ impl<T: Default + PartialEq> RecordSender<T> {
         }
     }
 
-    /// Handles a seed's announcement of a cluster version that supports this kind of record.
-    pub(crate) fn handle_supported(&mut self) {
+    /// Restarts if the seeds have rejected the record.
+    pub(crate) fn retry_if_rejected(&mut self) {
         if self.outcomes.is_rejected() {
             self.restart();
         }
@@ -255,64 +247,43 @@ impl<T: Default + PartialEq> RecordSender<T> {
         }
     }
 
-    /// Returns whether [`poll_update`](Self::poll_update) may have work to do.
-    pub(crate) fn needs_poll(&self, now: Instant) -> bool {
-        self.is_reduced || now >= self.deadline()
-    }
-
     /// Returns the attempt number and the update of `member`, if one is due. `build` creates a new update.
-    ///
-    /// `accepted` is the form that the recipients accept. If the seeds are too old for any, their reason rejects the
-    /// update at once.
     #[must_use]
     pub(crate) fn poll_update(
         &mut self,
         now: Instant,
         member: MemberId,
-        accepted: &Result<Form, Rejection>,
         build: impl FnOnce(&T, Header) -> (OwnAction, Contents),
     ) -> Option<(usize, OwnAction)> {
-        if accepted == &Ok(Form::Full) && std::mem::take(&mut self.is_reduced) {
-            self.restart();
-        }
         if now < self.deadline() {
             return None;
         }
-        let form = accepted.as_ref().ok().copied().filter(|_| !self.is_reduced).unwrap_or_default();
-        let fits = self.open.back().is_some_and(|last| last.contents.form <= form);
-        let (action, sent_at) = match self.in_flight.take().filter(|_| fits && !self.is_changed) {
+        let (action, sent_at) = match self.in_flight.take().filter(|_| !self.is_changed) {
             Some(repeated) => repeated,
-            None => (self.open_update(member, form, build), now),
+            None => (self.open_update(member, build), now),
         };
         self.in_flight = Some((action.clone(), sent_at));
-        let attempt = self.resend.record_attempt(now);
-        if let Err(rejection) = accepted {
-            self.handle_rejected(now, self.sequence, rejection);
-            return None;
-        }
-        Some((attempt, action))
+        Some((self.resend.record_attempt(now), action))
     }
 
     fn open_update(
         &mut self,
         member: MemberId,
-        form: Form,
         build: impl FnOnce(&T, Header) -> (OwnAction, Contents),
     ) -> OwnAction {
         // The seeds may or may not commit an update that the catalog does not show yet.
         let base = Some(self.sequence).filter(|last| *last > 0 && *last == self.shown);
         self.sequence += 1;
-        let (action, contents) = build(&self.desired, Header { member, sequence: self.sequence, form, base });
+        let (action, contents) = build(&self.desired, Header { member, sequence: self.sequence, base });
         (self.sent_as, self.is_changed) = (Some(member), false);
-        self.is_reduced |= contents.is_reduced;
         self.resend.restart();
         // The oldest updates stay, because they are decided first.
         self.open.truncate(OPEN_UPDATES_MAX - 1);
         self.open.push_back(OpenUpdate {
             sequence: self.sequence,
             revision: self.revision,
-            is_tentative: form == Form::Tentative && contents.form == Form::Tentative,
             is_committed: false,
+            refused: ItemErrors::new(),
             contents,
         });
         action

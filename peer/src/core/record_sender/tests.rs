@@ -13,7 +13,7 @@ fn send(sender: &mut RecordSender<u32>) -> u64 {
     let member = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(5) };
     let build =
         |value: &u32, header: Header| (header.with(Record::PauseTolerance(*value)), Contents::default());
-    match sender.poll_update(sender.deadline(), member, &Ok(Form::Full), build) {
+    match sender.poll_update(sender.deadline(), member, build) {
         Some((_, OwnAction::Record(update))) => update.sequence,
         other => panic!("{other:?}"),
     }
@@ -136,13 +136,8 @@ fn repeated_call_waits_for_a_lost_record() {
 }
 
 #[test]
-fn rejection_by_a_new_cluster_ends_the_call_whatever_its_contents() {
-    let mut sender = RecordSender::default();
-    sender.set(1);
-    let member = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(5) };
-    let contents = Contents { form: Form::Tentative, ..Contents::default() };
-    let build = |value: &u32, header: Header| (header.with(Record::PauseTolerance(*value)), contents);
-    assert!(sender.poll_update(NOW, member, &Ok(Form::Full), build).is_some());
-    assert!(sender.handle_rejected(NOW, 1, &RejectReason::BadRequest.into()));
+fn rejection_ends_the_call_and_is_retried_after_a_minute() {
+    let mut sender = after_updates(1);
+    assert!(sender.handle_rejected(NOW, 1, &RejectReason::Limit.into()));
     assert_eq!(sender.deadline(), NOW + REJECTED_RESEND);
 }

@@ -1,8 +1,8 @@
 //! Connects the campaigns to the membership, the lease and the sessions.
 
+use coterie_common::Instant;
 use coterie_common::health::warnings::CANNOT_LEAD;
 use coterie_common::wire::message::OwnAction;
-use coterie_common::{Feature, Instant};
 
 use crate::core::Peer;
 use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason};
@@ -47,19 +47,11 @@ impl Peer {
         if !lacks_lease && !self.seeds.lacks_lease() {
             self.elections.submit(self.cx.now);
         }
-        let Some(to) = self.recipients("elections", Feature::Elections, self.elections.has_failures()) else {
-            return;
-        };
-        if let Err(rejection) = &to.form {
-            self.elections.reject_unconfirmed(&mut self.cx, rejection);
-        } else if let Some((attempt, update)) = self.elections.poll_update(self.cx.now, me) {
-            let failed = if self.seeds.accepts_failures() { self.elections.failed() } else { Vec::new() };
-            self.send_own_request(
-                &to.seeds,
-                attempt,
-                OwnAction::campaigns(update, failed),
-                self.elections.claims(),
-            );
+        if let Some(seeds) = self.recipients()
+            && let Some((attempt, update)) = self.elections.poll_update(self.cx.now, me)
+        {
+            let action = OwnAction::campaigns(update, self.elections.failed());
+            self.send_own_request(&seeds, attempt, action, self.elections.claims());
         }
     }
 
@@ -68,8 +60,6 @@ impl Peer {
         if self.membership.is_stopped() {
             return Instant::NEVER;
         }
-        let has_failures = self.elections.has_failures();
-        self.deadline_of_work_update(self.elections.deadline(), Feature::Elections, has_failures)
-            .min(self.elections.pause_deadline(self.cx.now))
+        self.deadline_of_update(self.elections.deadline()).min(self.elections.pause_deadline(self.cx.now))
     }
 }

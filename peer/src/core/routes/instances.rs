@@ -1,23 +1,20 @@
 //! Connects this peer's record of instances to the membership and the sessions.
 
 use coterie_common::health::warnings::INSTANCE_REFUSED;
-use coterie_common::state::record::RecordKind;
 use coterie_common::{Instant, MemberId, ServiceError};
 
 use crate::core::Peer;
 use crate::core::record_sender::{ItemErrors, Outcomes};
 
-const KIND: RecordKind = RecordKind::Instances;
-
 impl Peer {
     /// Sends the record if it is due, and warns while the seeds refuse a part of it.
     pub(super) fn poll_instances(&mut self) {
-        if self.instances.sender.needs_poll(self.cx.now)
+        if self.cx.now >= self.instances.sender.deadline()
             && let Some(me) = self.member_for_instances()
-            && let Some(to) = self.recipients(KIND.name(), KIND.feature(), false)
-            && let Some((attempt, update)) = self.instances.poll_update(self.cx.now, me, &to.form)
+            && let Some(seeds) = self.recipients()
+            && let Some((attempt, update)) = self.instances.poll_update(self.cx.now, me)
         {
-            self.send_own_request(&to.seeds, attempt, update, self.instances.claims());
+            self.send_own_request(&seeds, attempt, update, self.instances.claims());
         }
         self.instances.poll_claims();
         let reason = self.instances.first_error();
@@ -60,6 +57,6 @@ impl Peer {
     pub(in crate::core) fn instances_deadline(&self) -> Instant {
         let deadline =
             self.member_for_instances().map_or(Instant::NEVER, |_| self.instances.sender.deadline());
-        self.deadline_of_update(deadline, KIND.feature())
+        self.deadline_of_update(deadline)
     }
 }

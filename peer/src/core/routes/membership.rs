@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use coterie_common::history::Claims;
-use coterie_common::state::record::seeds_too_old;
 use coterie_common::wire::message::{
     CloseReason, ContentDigest, Credentials, OwnAction, Registration, SessionMessage, TransferMessage,
 };
 use coterie_common::{
-    CatalogUpdate, Epoch, Feature, Incarnation, MemberId, Message, RejectReason, Rejection, Scope, Token,
+    CatalogUpdate, Epoch, Incarnation, MemberId, Message, RejectReason, Rejection, Scope, Token,
 };
 
 use crate::core::Peer;
@@ -246,30 +245,19 @@ impl Peer {
     }
 
     fn send_registration(&mut self, seed: SeedSlot) {
-        if let Some(token) =
-            self.token.current().filter(|token| token.version() > self.seeds.version_of(seed))
-        {
-            // The seed could not decode the registration, and would only close the session.
-            let rejection = seeds_too_old("scoped and read-only tokens", token.version());
-            return self.handle_registration(seed, Registration::Rejected(rejection), None);
-        }
         let view = self.membership.view();
-        let can_fetch = self.seeds.version_of(seed).supports(Feature::FetchedAdmissions);
         // The changes may be on their way from a slow seed. Otherwise the fetch brings them.
-        let skips_changes = can_fetch && self.seeds.expects_late_admission();
-        if !view.is_empty() && !skips_changes {
+        if !view.is_empty() && !self.seeds.expects_late_admission() {
             // A rejoining peer first learns how the members of its old view ended.
             let missed = SessionMessage::ChangesSince(view.epoch);
             self.send_pass(seed);
             self.seeds.send(&mut self.cx, seed, Message::Session(missed));
         }
-        if can_fetch {
-            self.seeds.send(
-                &mut self.cx,
-                seed,
-                Message::Session(SessionMessage::Transfer(TransferMessage::Hold)),
-            );
-        }
+        self.seeds.send(
+            &mut self.cx,
+            seed,
+            Message::Session(SessionMessage::Transfer(TransferMessage::Hold)),
+        );
         let register = SessionMessage::Register(self.membership.joiner(self.token.for_registration()));
         self.seeds.send(&mut self.cx, seed, Message::Session(register));
     }
@@ -300,11 +288,7 @@ impl Peer {
     /// this peer's join yet.
     fn send_pass(&mut self, seed: SeedSlot) {
         if self.cx.config.signs {
-            // The file may have a newer kind of token than the seeds can decode. Those of a scoped member can.
-            let is_decodable =
-                |token: &Token| self.scope().is_some() || token.version() <= self.seeds.version_of(seed);
-            let pass =
-                Credentials { member: Some(self.cx.me), token: self.token.current().filter(is_decodable) };
+            let pass = Credentials { member: Some(self.cx.me), token: self.token.current() };
             self.seeds.send(&mut self.cx, seed, Message::Session(SessionMessage::Authorize(Box::new(pass))));
         }
     }

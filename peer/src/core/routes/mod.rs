@@ -70,7 +70,7 @@ impl Peer {
             }
             Input::SendQueueDrained { connection } => {
                 if self.overlay.renumber_link(connection) {
-                    self.gossip.send_recent(&mut self.cx, &self.overlay, connection);
+                    self.gossip.send_recent(&mut self.cx, connection);
                 }
             }
             Input::SessionUp { seed } => {

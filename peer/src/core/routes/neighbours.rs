@@ -118,7 +118,7 @@ impl Peer {
         // Create the detector before any frame can arrive on the link.
         self.failure.handle_linked(&mut self.cx, &linked);
         if linked.wire == Wire::Native {
-            self.gossip.send_recent(&mut self.cx, &self.overlay, linked.connection);
+            self.gossip.send_recent(&mut self.cx, linked.connection);
         }
     }
 

@@ -1,23 +1,12 @@
 //! Connects the subscriptions and the records that this peer owns to the sessions.
 
 use coterie_common::history::Claims;
-use coterie_common::state::record::{RecordAnswer, RecordKind, seeds_too_old};
+use coterie_common::state::record::{RecordAnswer, RecordKind};
 use coterie_common::wire::message::{OwnAction, OwnRequest, SessionMessage};
-use coterie_common::{Feature, Instant, MemberId, Message, Rejection, Version};
+use coterie_common::{Instant, MemberId, Message};
 
 use crate::core::Peer;
 use crate::core::effect::{LossReason, SeedSlot};
-use crate::core::record_sender::Form;
-
-/// One of the features of [`Form::Full`]. They all have the same version.
-const FULL_FORM: Feature = Feature::Reasons;
-
-/// The seeds that can get an update.
-pub(super) struct Recipients {
-    pub(super) seeds: Vec<SeedSlot>,
-    /// The form that all of them accept. If the release of every connected seed is too old, this is the reason.
-    pub(super) form: Result<Form, Rejection>,
-}
 
 impl Peer {
     /// Returns this peer's ID, unless it is joining or leaving.
@@ -25,23 +14,9 @@ impl Peer {
         self.membership.id().filter(|_| self.membership.is_member())
     }
 
-    /// Returns the recipients of an update of `feature`, or `None` if it must wait for a session. `name` is the
-    /// feature's name in a rejection.
-    pub(super) fn recipients(&self, name: &str, feature: Feature, has_failures: bool) -> Option<Recipients> {
-        let seeds = self.seeds.recipients(feature, has_failures);
-        let form =
-            if seeds.is_empty() { Err(self.too_old_for(name, feature)?) } else { Ok(self.form(&seeds)) };
-        Some(Recipients { seeds, form })
-    }
-
-    fn form(&self, seeds: &[SeedSlot]) -> Form {
-        if seeds.iter().all(|seed| self.seeds.has_reached(*seed, FULL_FORM)) {
-            Form::Full
-        } else if seeds.iter().all(|seed| self.seeds.version_of(*seed).supports(FULL_FORM)) {
-            Form::Tentative
-        } else {
-            Form::Basic
-        }
+    /// Returns the seeds that can get an update, or `None` if it must wait for a session.
+    pub(super) fn recipients(&self) -> Option<Vec<SeedSlot>> {
+        Some(self.seeds.recipients()).filter(|seeds| !seeds.is_empty())
     }
 
     /// Signs `action` and sends it to two of `seeds`, because one may have just failed or hung. The leader merges the
@@ -63,30 +38,10 @@ impl Peer {
         }
     }
 
-    /// Returns `deadline` if an update of `feature` can be sent. Otherwise the update waits for a session instead.
-    pub(super) fn deadline_of_update(&self, deadline: Instant, feature: Feature) -> Instant {
-        self.deadline_of_work_update(deadline, feature, false)
-    }
-
-    /// Like `deadline_of_update`, for an update that may report failures.
-    pub(super) fn deadline_of_work_update(
-        &self,
-        deadline: Instant,
-        feature: Feature,
-        has_failures: bool,
-    ) -> Instant {
-        let is_possible =
-            || self.membership.is_member() && !self.seeds.recipients(feature, has_failures).is_empty();
+    /// Returns `deadline` if an update can be sent. Otherwise the update waits for a session instead.
+    pub(super) fn deadline_of_update(&self, deadline: Instant) -> Instant {
+        let is_possible = || self.membership.is_member() && self.recipients().is_some();
         if deadline < Instant::NEVER && is_possible() { deadline } else { Instant::NEVER }
-    }
-
-    /// Returns the reason why no connected seed can serve `kind`, if their release is too old.
-    pub(in crate::core) fn unsupported(&self, kind: RecordKind) -> Option<Rejection> {
-        self.too_old_for(kind.name(), kind.feature())
-    }
-
-    fn too_old_for(&self, name: &str, feature: Feature) -> Option<Rejection> {
-        self.seeds.are_all_older_than(feature).then(|| seeds_too_old(name, feature.version()))
     }
 
     pub(super) fn handle_record_answer(&mut self, RecordAnswer { kind, sequence, result }: RecordAnswer) {
@@ -104,20 +59,12 @@ impl Peer {
         }
     }
 
-    /// Sends the rejected records again that a cluster at `version` supports.
-    pub(super) fn retry_rejected_records(&mut self, version: Version) {
-        if version.supports(Feature::Services) {
-            self.advertisement.sender.handle_supported();
-        }
-        if version.supports(Feature::Instances) {
-            self.instances.sender.handle_supported();
-        }
-        if version.supports(Feature::ShardGroups) {
-            self.shard_groups.sender.handle_supported();
-        }
-        if version.supports(Feature::PauseTolerance) {
-            self.tolerance.sender.handle_supported();
-        }
+    /// Sends the rejected records again.
+    pub(super) fn retry_rejected_records(&mut self) {
+        self.advertisement.sender.retry_if_rejected();
+        self.instances.sender.retry_if_rejected();
+        self.shard_groups.sender.retry_if_rejected();
+        self.tolerance.sender.retry_if_rejected();
     }
 
     /// Checks that each sender has learned of the end of an earlier member ID.
@@ -132,8 +79,7 @@ impl Peer {
     /// Subscribes on new sessions.
     pub(super) fn poll_topics(&mut self) {
         let is_open = |seed| self.seeds.open().any(|open| open == seed);
-        let messages =
-            self.topics.poll_subscriptions(is_open, |topic| self.seeds.supporting(topic.kind.feature()));
+        let messages = self.topics.poll_subscriptions(is_open, || self.seeds.recipients());
         for (seed, message) in messages {
             self.seeds.send(&mut self.cx, seed, Message::Session(message));
         }

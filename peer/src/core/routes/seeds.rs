@@ -166,8 +166,9 @@ impl Peer {
             }
             SessionMessage::ClusterVersion(version) => {
                 self.seeds.set_cluster_version(&mut self.cx, seed, version);
+                // A seed states it on each new session and after an upgrade, when it may decide otherwise.
                 if self.seeds.is_usable(seed) {
-                    self.retry_rejected_records(version);
+                    self.retry_rejected_records();
                     self.token.renewal.repeat(self.cx.now);
                 }
             }

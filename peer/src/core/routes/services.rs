@@ -1,7 +1,7 @@
 //! Connects this peer's advertisement to the membership and the sessions.
 
 use coterie_common::health::warnings::{SERVICE_REFUSED, SERVICES_NOT_ADVERTISED};
-use coterie_common::{Feature, Instant, ServiceError};
+use coterie_common::{Instant, ServiceError};
 
 use crate::core::Peer;
 use crate::core::record_sender::{ItemErrors, Outcomes};
@@ -9,12 +9,12 @@ use crate::core::record_sender::{ItemErrors, Outcomes};
 impl Peer {
     /// Sends the advertisement if it is due, and warns while the seeds reject it or a part of it.
     pub(super) fn poll_services(&mut self) {
-        if self.advertisement.sender.needs_poll(self.cx.now)
+        if self.cx.now >= self.advertisement.sender.deadline()
             && let Some(me) = self.sending_member()
-            && let Some(to) = self.recipients("services", Feature::Services, false)
-            && let Some((attempt, update)) = self.advertisement.poll_update(self.cx.now, me, &to.form)
+            && let Some(seeds) = self.recipients()
+            && let Some((attempt, update)) = self.advertisement.poll_update(self.cx.now, me)
         {
-            self.send_own_request(&to.seeds, attempt, update, self.advertisement.claims());
+            self.send_own_request(&seeds, attempt, update, self.advertisement.claims());
         }
         let reason = self.advertisement.rejection().map(ToString::to_string);
         self.cx.set_warning(&SERVICES_NOT_ADVERTISED, reason);
@@ -40,6 +40,6 @@ impl Peer {
 
     /// Returns when the advertisement must next be sent. Without a suitable session, it waits for one instead.
     pub(in crate::core) fn services_deadline(&self) -> Instant {
-        self.deadline_of_update(self.advertisement.sender.deadline(), Feature::Services)
+        self.deadline_of_update(self.advertisement.sender.deadline())
     }
 }

@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use coterie_common::Instant;
 use coterie_common::history::Claims;
-use coterie_common::state::record::RecordKind;
 
 use crate::core::Peer;
 use crate::core::effect::{CandidacyEvent, CandidacyId, Effect};
-
-const KIND: RecordKind = RecordKind::ShardGroups;
 
 /// How long a leave waits for the commit of a failure, or for an offered admission.
 /// It allows for three attempts, or for a new Raft leader.
@@ -51,9 +48,7 @@ impl Peer {
 
     /// Returns whether a leave would hide a failure, because the seeds take it as an end on purpose.
     fn has_unreported_failures(&self) -> bool {
-        self.membership.is_member()
-            && self.seeds.accepts_failures()
-            && (self.elections.has_failures() || self.shard_groups.has_failures())
+        self.membership.is_member() && (self.elections.has_failures() || self.shard_groups.has_failures())
     }
 
     fn leave(&mut self) {
@@ -87,14 +82,8 @@ impl Peer {
     /// Updates which shards this peer holds, sends its record if that is due, and continues a stop.
     pub(super) fn poll_shard_groups(&mut self) {
         self.shard_groups.poll_lease(&mut self.cx, self.seeds.active_until());
-        if (!self.topics.is_empty() || self.shard_groups.has_unconfirmed_ends())
-            && let Some(rejection) = self.unsupported(KIND)
-        {
-            self.shard_groups.handle_unsupported(&mut self.cx, &mut self.topics, &rejection);
-        }
         let me = self.sending_member();
         let hands_over = self.advertisement.is_draining() || self.stop_deadline.is_some();
-        self.shard_groups.set_reports_failures(self.seeds.accepts_failures());
         self.shard_groups.poll(&mut self.cx, &mut self.topics, me, hands_over);
         if self.stop_deadline.is_some() && self.poll_ready_to_leave() {
             self.leave();
@@ -104,8 +93,7 @@ impl Peer {
             return self.exit_without_leave();
         }
         let Some(me) = me.filter(|_| self.cx.now >= self.shard_groups.update_deadline()) else { return };
-        let seeds = self.seeds.recipients(KIND.feature(), self.shard_groups.has_failures());
-        if !seeds.is_empty()
+        if let Some(seeds) = self.recipients()
             && let Some((attempt, update)) = self.shard_groups.poll_update(self.cx.now, me)
         {
             let cause = if self.stop_deadline.is_some() {
@@ -131,8 +119,7 @@ impl Peer {
             return Instant::NEVER;
         }
         let groups = &self.shard_groups;
-        let update =
-            self.deadline_of_work_update(groups.update_deadline(), KIND.feature(), groups.has_failures());
+        let update = self.deadline_of_update(groups.update_deadline());
         let report = self.report_deadline.filter(|at| self.stop_deadline.is_some() && self.cx.now < *at);
         let waits = [groups.lost_until(), self.hand_over_deadline(), report];
         waits.into_iter().flatten().fold(update.min(groups.pause_deadline(self.cx.now)), Instant::min)

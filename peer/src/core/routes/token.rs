@@ -1,7 +1,7 @@
 //! Connects the token file of a running member to the sessions.
 
 use coterie_common::wire::message::{Renewal, RenewalMessage, SessionMessage};
-use coterie_common::{Feature, Instant, Message};
+use coterie_common::{Instant, Message};
 
 use crate::core::{Counter, Peer};
 
@@ -22,7 +22,7 @@ impl Peer {
         if self.cx.now < self.token.renewal.deadline() || !self.cx.config.signs {
             return;
         }
-        let seeds = self.seeds.supporting(Feature::TokenRenewals);
+        let seeds = self.seeds.recipients();
         let Some(token) = self.token.current().filter(|_| !seeds.is_empty()) else { return };
         let (sequence, attempt) = self.token.renewal.begin_attempt(&mut self.cx);
         let renewal = Renewal::new(self.membership.key(), member, sequence, token);
@@ -34,7 +34,7 @@ impl Peer {
     pub(in crate::core) fn token_deadline(&self) -> Instant {
         let renewal = if self.cx.config.signs { self.token.renewal.deadline() } else { Instant::NEVER };
         let read = if self.membership.is_member() { self.token.next_read(&self.cx) } else { Instant::NEVER };
-        read.min(self.deadline_of_update(renewal, Feature::TokenRenewals))
+        read.min(self.deadline_of_update(renewal))
     }
 
     pub(super) fn handle_renewal_message(&mut self, message: RenewalMessage) {

@@ -3,27 +3,24 @@
 use coterie_common::Instant;
 use coterie_common::detection::lease::covered_pause;
 use coterie_common::history::Claims;
-use coterie_common::state::record::RecordKind;
 
 use crate::core::Peer;
-
-const KIND: RecordKind = RecordKind::PauseTolerance;
 
 impl Peer {
     /// Sends the tolerance if that is due.
     pub(super) fn poll_tolerance(&mut self) {
-        if self.tolerance.sender.needs_poll(self.cx.now)
+        if self.cx.now >= self.tolerance.sender.deadline()
             && let Some(me) = self.sending_member()
-            && let Some(to) = self.recipients(KIND.name(), KIND.feature(), false)
-            && let Some((attempt, update)) = self.tolerance.poll_update(self.cx.now, me, &to.form)
+            && let Some(seeds) = self.recipients()
+            && let Some((attempt, update)) = self.tolerance.poll_update(self.cx.now, me)
         {
-            self.send_own_request(&to.seeds, attempt, update, Claims::default());
+            self.send_own_request(&seeds, attempt, update, Claims::default());
         }
     }
 
     /// Returns when the tolerance must next be sent. Without a suitable session, it waits for one instead.
     pub(in crate::core) fn tolerance_deadline(&self) -> Instant {
-        self.deadline_of_update(self.tolerance.sender.deadline(), KIND.feature())
+        self.deadline_of_update(self.tolerance.sender.deadline())
     }
 
     /// Warns if this peer's own pause explains its removal.

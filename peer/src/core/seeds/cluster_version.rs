@@ -25,7 +25,6 @@ impl SeedSessions {
     pub(crate) fn set_cluster_version(&mut self, cx: &mut Context, seed: SeedSlot, version: Version) {
         self.slots.get_mut(seed).session.cluster_version = Some(version);
         if self.is_usable(seed) {
-            self.accepts_failures = true;
             self.slots.get_mut(seed).is_too_old = false;
             self.handle_frame(cx, seed);
             cx.set_warning(&CLUSTER_TOO_OLD, None);

@@ -5,7 +5,7 @@
 //! per session.
 
 use coterie_common::wire::message::{SessionMessage, ViewDigest};
-use coterie_common::{Feature, MemberId, Message, View};
+use coterie_common::{MemberId, Message, View};
 
 use super::SeedSessions;
 use super::digest_progress::ViewId;
@@ -36,7 +36,7 @@ impl SeedSessions {
             let Some(member) = own.and_then(|own| view.get(own)) else { return };
             let id = (member.life, view.epoch);
             let slot = self.slots.get_mut(seed);
-            if slot.session.version.supports(Feature::ViewDigests) && slot.session.digests.poll(now, id) {
+            if slot.session.digests.poll(now, id) {
                 let message = Message::Session(SessionMessage::ViewDigest(self.digest.get(id, view)));
                 cx.emit(Effect::SendToSeed { seed, message });
             }

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use coterie_common::base::limits::LEASE_RANGE;
 use coterie_common::detection::lease::usable_part;
 use coterie_common::wire::message::{Lease, SeedId};
-use coterie_common::{EventLine, Feature, Incarnation, Instant, Version, majority};
+use coterie_common::{EventLine, Incarnation, Instant, majority};
 
 use crate::core::context::Context;
 use crate::core::effect::{Activity, Effect, SeedSlot};
 
-/// The lease grants that this peer holds.
+/// The lease grants that this peer holds. A grant outlasts the session that it came on.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LeaseGrants {
     /// The latest grant from each slot, so that one seed cannot supply a majority.
@@ -27,23 +27,11 @@ struct Grant {
     activity: Activity,
     /// The voter sets that the granting seed knows.
     voters: Vec<BTreeSet<SeedId>>,
-    /// Whether the grant stays valid after its session has ended.
-    outlasts_session: bool,
 }
 
 impl LeaseGrants {
     /// Records a grant. The lease runs from the send time of the ping, which the nonce encodes.
-    ///
-    /// `cluster_version` is the version that the seed announced on this session. At the first version, the cluster may
-    /// have seeds that ignore their grants once the member's port refuses connections.
-    pub(super) fn record(
-        &mut self,
-        now: Instant,
-        slot: SeedSlot,
-        lease: Lease,
-        own: Incarnation,
-        cluster_version: Version,
-    ) {
+    pub(super) fn record(&mut self, now: Instant, slot: SeedSlot, lease: Lease, own: Incarnation) {
         let ping_sent_at = Instant::from_nanos(lease.nonce);
         // Remote input: check the incarnation, the time and the length.
         if lease.granted != Some(own) || ping_sent_at > now || !LEASE_RANGE.contains(&lease.time) {
@@ -52,17 +40,9 @@ impl LeaseGrants {
         let time = usable_part(lease.time);
         assert!(time < lease.time, "the lease of {:?} was not shortened: {time:?}", lease.time);
         let activity = Activity { incarnation: own, ping_sent_at, until: ping_sent_at + time };
-        let outlasts_session = cluster_version.supports(Feature::LastingLeases);
         // A seed that has moved to another address may have left a grant in its former slot.
         self.held.retain(|_, grant| grant.by != lease.by);
-        self.held.insert(slot, Grant { by: lease.by, activity, voters: lease.voters, outlasts_session });
-    }
-
-    /// Drops the grant of an ended session, unless it outlasts the session.
-    pub(super) fn handle_session_ended(&mut self, slot: SeedSlot) {
-        if self.held.get(&slot).is_some_and(|grant| !grant.outlasts_session) {
-            self.discard(slot);
-        }
+        self.held.insert(slot, Grant { by: lease.by, activity, voters: lease.voters });
     }
 
     /// Drops the grant from a slot whose seed was removed or now belongs to another cluster.
@@ -153,7 +133,7 @@ mod tests {
 
     fn grant(grants: &mut LeaseGrants, seed: u64, ping_sent_at: u32, voters: &[&[u64]]) {
         let lease = lease(seed, ping_sent_at, voters);
-        grants.record(at(ping_sent_at + 1), SeedSlot(seed as usize), lease, OWN, Version::FIRST);
+        grants.record(at(ping_sent_at + 1), SeedSlot(seed as usize), lease, OWN);
     }
 
     fn lease(seed: u64, ping_sent_at: u32, voters: &[&[u64]]) -> Lease {
@@ -166,11 +146,10 @@ mod tests {
         }
     }
 
-    /// Records a grant of version 2 from one of three seeds, and ends its session.
-    fn keep_grant(grants: &mut LeaseGrants, slot: usize, seed: u64, ping_sent_at: u32) {
+    /// Records a grant from one of three seeds in `slot`.
+    fn grant_in_slot(grants: &mut LeaseGrants, slot: usize, seed: u64, ping_sent_at: u32) {
         let lease = lease(seed, ping_sent_at, &[&[0, 1, 2]]);
-        grants.record(at(ping_sent_at + 1), SeedSlot(slot), lease, OWN, Version::SECOND);
-        grants.handle_session_ended(SeedSlot(slot));
+        grants.record(at(ping_sent_at + 1), SeedSlot(slot), lease, OWN);
     }
 
     fn until(grants: &LeaseGrants, now: u32) -> Option<Instant> {
@@ -186,7 +165,7 @@ mod tests {
         assert_eq!(until(&grants, 1_101), Some(at(1_475)));
         grant(&mut grants, 2, 1_200, &[&[0, 1, 2]]);
         assert_eq!(until(&grants, 1_201), Some(at(1_575)), "the oldest grant is no longer needed");
-        grants.handle_session_ended(SeedSlot(2));
+        grants.discard(SeedSlot(2));
         assert_eq!(until(&grants, 1_474), Some(at(1_475)));
         assert_eq!(until(&grants, 1_475), None);
     }
@@ -194,18 +173,18 @@ mod tests {
     #[test]
     fn seed_that_moves_to_another_slot_counts_once() {
         let mut grants = LeaseGrants::default();
-        keep_grant(&mut grants, 0, 0, 1_000);
-        keep_grant(&mut grants, 3, 0, 1_100);
+        grant_in_slot(&mut grants, 0, 0, 1_000);
+        grant_in_slot(&mut grants, 3, 0, 1_100);
         assert_eq!((until(&grants, 1_101), grants.count(at(1_101))), (None, 1));
-        keep_grant(&mut grants, 1, 1, 1_200);
+        grant_in_slot(&mut grants, 1, 1, 1_200);
         assert_eq!(until(&grants, 1_201), Some(at(1_575)));
     }
 
     #[test]
     fn reused_slot_holds_one_grant() {
         let mut grants = LeaseGrants::default();
-        keep_grant(&mut grants, 0, 0, 1_000);
-        keep_grant(&mut grants, 0, 1, 1_100);
+        grant_in_slot(&mut grants, 0, 0, 1_000);
+        grant_in_slot(&mut grants, 0, 1, 1_100);
         assert_eq!((until(&grants, 1_101), grants.count(at(1_101))), (None, 1));
     }
 
@@ -243,11 +222,11 @@ mod tests {
         let lease =
             |granted, nonce| Lease { nonce, time: 500 * MS, granted, by: SeedId(0), voters: vec![set(&[0])] };
         let early = at(1_000).as_nanos();
-        grants.record(at(1_001), SeedSlot(0), lease(None, early), OWN, Version::FIRST);
-        grants.record(at(1_001), SeedSlot(0), lease(Some(Incarnation(6)), early), OWN, Version::FIRST);
-        grants.record(at(1_001), SeedSlot(0), lease(Some(OWN), at(9_000).as_nanos()), OWN, Version::FIRST);
+        grants.record(at(1_001), SeedSlot(0), lease(None, early), OWN);
+        grants.record(at(1_001), SeedSlot(0), lease(Some(Incarnation(6)), early), OWN);
+        grants.record(at(1_001), SeedSlot(0), lease(Some(OWN), at(9_000).as_nanos()), OWN);
         assert_eq!(until(&grants, 1_001), None);
-        grants.record(at(1_001), SeedSlot(0), lease(Some(OWN), early), OWN, Version::FIRST);
+        grants.record(at(1_001), SeedSlot(0), lease(Some(OWN), early), OWN);
         assert_eq!(until(&grants, 1_001), Some(at(1_475)));
     }
 }

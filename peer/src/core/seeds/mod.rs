@@ -18,16 +18,18 @@ mod rollback;
 mod session;
 mod slots;
 mod transfers;
-mod versions;
 mod view_requests;
 mod warnings;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::base::limits::{JOIN_WAIT_MAX, LEASE_RANGE, SEEDS_MAX, SESSION_SILENCE_MAX};
 use coterie_common::health::warnings::{NO_LEASE, NO_SEED_WITH_QUORUM};
 use coterie_common::wire::message::{CloseReason, ClusterId, Lease, SessionMessage};
-use coterie_common::{Incarnation, Instant, LocalHealth, Message, VersionRange, majority};
+use coterie_common::{
+    Build, Epoch, Incarnation, Instant, Leaders, LocalHealth, Message, VersionRange, majority,
+};
 use rand::{Rng, RngExt};
 
 use clusters::Clusters;
@@ -63,8 +65,6 @@ pub(crate) struct SeedSessions {
     digest: DigestCache,
     /// Whether this peer needs the withdrawals of instances at once.
     reads_services: bool,
-    /// Whether any session has been usable.
-    accepts_failures: bool,
 }
 
 impl SeedSessions {
@@ -81,7 +81,6 @@ impl SeedSessions {
             history: HistoryCheck::default(),
             digest: DigestCache::default(),
             reads_services: true,
-            accepts_failures: false,
         }
     }
 
@@ -150,12 +149,11 @@ impl SeedSessions {
         self.end_session(cx.now, seed);
     }
 
-    /// Ends the registration and the history check that depend on the session with `seed`. Before cluster version 2,
-    /// the seed's lease grant ends too.
+    /// Ends the registration and the history check that depend on the session with `seed`. The seed's lease
+    /// grant outlasts it.
     fn end_session(&mut self, now: Instant, seed: SeedSlot) {
         self.session_lists.retain(|(from, _)| *from != seed);
         self.registration.end_at(seed);
-        self.leases.handle_session_ended(seed);
         self.history.handle_session_ended(now, seed);
     }
 
@@ -165,21 +163,16 @@ impl SeedSessions {
     pub(crate) fn handle_opened(&mut self, cx: &mut Context, seed: SeedSlot) {
         self.slots.get_mut(seed).handle_opened(cx.now);
         self.clusters.set_quorum_timeout(self.slots.longest_timeout());
-        if let Some(message) = Message::announcement(cx.config.max_version) {
-            self.send(cx, seed, message);
-        }
+        let versions = Message::Versions(Build::own(cx.config.max_version));
+        self.send(cx, seed, versions);
     }
 
-    /// Negotiates the version of a session. Closes the session if the two ends share none.
+    /// Handles a seed's statement of its versions. Closes the session if the two ends share none.
     pub(crate) fn handle_versions(&mut self, cx: &mut Context, seed: SeedSlot, theirs: VersionRange) {
-        match VersionRange::up_to(cx.config.max_version).negotiate(theirs) {
-            Ok(version) => {
-                self.slots.get_mut(seed).session.version = version;
-                if !self.reads_services {
-                    self.send_reads_services(cx, seed);
-                }
-            }
-            Err(reason) => self.close(cx, seed, &format!("was rejected: {reason}")),
+        if let Err(reason) = VersionRange::up_to(cx.config.max_version).negotiate(theirs) {
+            self.close(cx, seed, &format!("was rejected: {reason}"));
+        } else if !self.reads_services {
+            self.send_reads_services(cx, seed);
         }
     }
 
@@ -192,9 +185,7 @@ impl SeedSessions {
 
     fn send_reads_services(&self, cx: &mut Context, seed: SeedSlot) {
         let message = Message::Session(SessionMessage::ReadsServices(self.reads_services));
-        if self.version_of(seed) >= message.version() {
-            cx.emit(Effect::SendToSeed { seed, message });
-        }
+        cx.emit(Effect::SendToSeed { seed, message });
     }
 
     /// Extends the session timeouts by a stall of this peer, because the seeds' frames may still be unread.
@@ -353,6 +344,13 @@ impl SeedSessions {
         self.slots.in_state(|state| matches!(state, SessionState::Up { introduced: true, .. }))
     }
 
+    /// Returns the seeds that know this member and whose sessions are usable. The leader is first.
+    pub(crate) fn recipients(&self) -> Vec<SeedSlot> {
+        let mut seeds: Vec<SeedSlot> = self.introduced().filter(|seed| self.is_usable(*seed)).collect();
+        seeds.sort_by_key(|seed| !self.slots.get(*seed).session.is_leader);
+        seeds
+    }
+
     /// Returns whether a seed that knows this member answered recently. An isolated peer suspects every neighbour, so
     /// it must not report without one.
     pub(crate) fn may_report(&self, now: Instant) -> bool {
@@ -412,8 +410,13 @@ impl SeedSessions {
     ) {
         self.slots.get_mut(seed).session.lease = lease.time.clamp(*LEASE_RANGE.start(), *LEASE_RANGE.end());
         if let Some(own) = own {
-            self.leases.record(now, seed, lease, own, coterie_common::Version::OLDEST);
+            self.leases.record(now, seed, lease, own);
         }
+    }
+
+    /// Returns the shortest lease that a seed has announced on its latest session.
+    pub(crate) fn lease(&self) -> Option<Duration> {
+        self.slots.lease()
     }
 
     /// Returns when this member's lease ends, as of the last step. `None` if it had none then.
@@ -426,6 +429,24 @@ impl SeedSessions {
     pub(crate) fn lacks_lease(&self) -> bool {
         self.leases.published().is_none()
             && self.slots.leasing_count() >= majority(self.slots.in_use().count())
+    }
+
+    /// Records the leaders that `seed` has announced, for the history check.
+    pub(crate) fn record_leaders(&mut self, seed: SeedSlot, leaders: Arc<Leaders>) {
+        self.slots.get_mut(seed).session.leaders = leaders;
+    }
+
+    /// Records whether `seed` requires leaders to hold a lease. Returns whether any connected seed does.
+    pub(crate) fn record_needs_lease(&mut self, seed: SeedSlot, needs_lease: bool) -> bool {
+        self.slots.get_mut(seed).needs_lease = needs_lease;
+        self.open().any(|seed| self.slots.get(seed).needs_lease)
+    }
+
+    /// Returns whether no connected seed requires a lease, and a majority has announced that on its current session.
+    pub(crate) fn have_disabled_leases(&self) -> bool {
+        let open = || self.open().map(|seed| self.slots.get(seed));
+        let announced = open().filter(|slot| slot.session.leaders.epoch > Epoch(0)).count();
+        announced >= majority(self.slots.in_use().count()) && !open().any(|slot| slot.needs_lease)
     }
 
     // ---- the registration ----

@@ -8,7 +8,7 @@
 //! peer                              seed
 //!   | Confirm(own id) --------------> |   a linearizable read
 //!   | <--- Leaders, Topic, Confirmed  |   a part is older than it was before the read: a rollback
-//!   | DigestRequest ----------------> |   from version 7
+//!   | DigestRequest ----------------> |
 //!   | <-------------- Changes, Digest |   matches the view and the catalog: no list is needed
 //!   | ListRequest ------------------> |
 //!   | <------- Changes, Catalog, List |   contradicts the view or the catalog: a rollback
@@ -30,7 +30,7 @@ use coterie_common::base::limits::REGISTRATION_TIME_MAX;
 use coterie_common::state::record::Topic;
 use coterie_common::state::rollback::{contradicts, went_back};
 use coterie_common::wire::message::{ContentDigest, SessionMessage, TransferMessage};
-use coterie_common::{Address, Catalog, Epoch, Feature, Instant, MemberId, Message, View};
+use coterie_common::{Address, Catalog, Epoch, Instant, MemberId, Message, View};
 use rand::RngExt;
 
 use super::SeedSessions;
@@ -303,7 +303,7 @@ impl SeedSessions {
             return None;
         }
         self.history.step = Step::Listing { seed, until: answer_deadline(now) };
-        if self.history.may_request_digest() && self.version_of(seed).supports(Feature::RollbackDigests) {
+        if self.history.may_request_digest() {
             self.history.digests_left -= 1;
             return Some(SessionMessage::Transfer(TransferMessage::DigestRequest));
         }
@@ -344,8 +344,6 @@ impl SeedSessions {
         let epoch_at = |seed: SeedSlot, part: &Part| match part {
             Part::View => Some(view),
             Part::Leaders => Some(self.slots.get(seed).session.leaders.epoch),
-            // The cluster of such a seed has never had the topic.
-            Part::Topic(topic) if self.version_of(seed) < topic.kind.version() => Some(Epoch(0)),
             Part::Topic(topic) => topic_at(seed, topic),
         };
         let (mut is_complete, mut needs_another_read) = (true, false);
@@ -369,8 +367,8 @@ impl SeedSessions {
         Ok(())
     }
 
-    /// Compares the seed's digest with this peer's. A difference proves no rollback, because an older seed may have pushed
-    /// the catalog with fewer fields. The list then decides.
+    /// Compares the seed's digest with this peer's. After a difference at the same epoch, the list
+    /// decides whether the seeds were rolled back.
     pub(crate) fn handle_digest(
         &mut self,
         cx: &mut Context,
@@ -421,7 +419,7 @@ impl SeedSessions {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Incarnation, LocalHealth, Version};
+    use coterie_common::{Incarnation, LocalHealth};
 
     use super::*;
     use crate::core::config::Config;
@@ -446,7 +444,6 @@ mod tests {
             sessions.poll(&mut cx, None, LocalHealth::HEALTHY);
             for seed in [READER, SeedSlot(1)] {
                 sessions.handle_opened(&mut cx, seed);
-                sessions.slots.get_mut(seed).session.version = Version::LATEST;
                 sessions.mark_introduced(seed);
             }
             sessions.handle_pong(READER, cx.now, true);

@@ -72,8 +72,6 @@ pub(super) struct Slot {
 /// All that this peer knows about one session. A new session replaces it whole, because the seed may have restarted.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
-    /// The highest version that both ends of this session support.
-    pub(super) version: Version,
     /// The cluster version, once the seed has stated it.
     pub(super) cluster_version: Option<Version>,
     /// The leaders that the seed last announced.
@@ -111,7 +109,6 @@ pub(super) struct Session {
 impl Session {
     fn new() -> Self {
         Session {
-            version: Version::OLDEST,
             cluster_version: None,
             leaders: Arc::default(),
             transfer_until: Instant::START,

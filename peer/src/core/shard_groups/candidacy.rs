@@ -83,11 +83,9 @@ struct Submission {
 /// The result of comparing a candidacy with its group's topic.
 pub(super) enum TableOutcome {
     Consistent,
-    /// The candidacy has releases to send.
+    /// The candidacy must send its releases, or the shards that it declines. The latter is due when a pause has ended
+    /// early, or the seeds have granted a paused shard. They accept a decline only from the owner.
     RecordChanged,
-    /// The candidacy must send the shards that it declines. Either a pause has ended early, or the seeds have
-    /// granted a paused shard. They accept that the candidacy declines a shard only while it is the owner.
-    DeclinesDue,
     /// The seeds have ended the candidacy, because they no longer assign it a shard that it holds.
     Dispossessed,
 }
@@ -394,13 +392,7 @@ impl OwnCandidacy {
             cx.log(line);
         }
         self.request_release(cx, requested);
-        if has_releases {
-            TableOutcome::RecordChanged
-        } else if are_declines_due {
-            TableOutcome::DeclinesDue
-        } else {
-            TableOutcome::Consistent
-        }
+        if has_releases || are_declines_due { TableOutcome::RecordChanged } else { TableOutcome::Consistent }
     }
 
     /// Returns the candidacy's item of the record, if it is submitted. Its releases use up `room`.

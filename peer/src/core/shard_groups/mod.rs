@@ -32,7 +32,7 @@ use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, LossReason};
 use crate::core::failed_numbers::FailedNumbers;
 use crate::core::lost_work::LostWork;
 use crate::core::pauses::{Attempt, Pauses};
-use crate::core::record_sender::{Contents, Form, RecordSender};
+use crate::core::record_sender::{Contents, RecordSender};
 use crate::core::topics::Topics;
 use candidacy::{OwnCandidacy, TableOutcome};
 
@@ -47,8 +47,6 @@ pub(crate) struct ShardGroups {
     failed: FailedNumbers<CANDIDACIES_PER_MEMBER_MAX>,
     /// The groups whose candidacies keep failing on this peer.
     pauses: Pauses<String>,
-    /// Whether the updates name the declined shards and the failed candidacies.
-    reports_failures: bool,
     last_number: u64,
     /// The group and the stated cause of each candidacy that is about to end, until the seeds confirm that end.
     claims: BTreeMap<CandidacyId, (String, String)>,
@@ -71,22 +69,10 @@ impl ShardGroups {
         self.lost.deadline().is_some() || self.candidacies.values().any(|candidacy| candidacy.held() > 0)
     }
 
-    /// Returns whether a withdrawn candidacy waits for the seeds. It no longer has a topic.
-    pub(crate) fn has_unconfirmed_ends(&self) -> bool {
-        !self.ending.is_empty()
-    }
-
     /// Returns whether a candidacy declines a shard, or the seeds have not confirmed the end of a failed one.
     pub(crate) fn has_failures(&self) -> bool {
         !self.failed.is_empty()
             || self.candidacies.values().any(|it| it.number().is_some() && it.is_declining())
-    }
-
-    /// Records whether the cluster accepts the form of the record that has failures.
-    pub(crate) fn set_reports_failures(&mut self, reports: bool) {
-        if std::mem::replace(&mut self.reports_failures, reports) != reports && self.has_failures() {
-            self.sender.mark_changed();
-        }
     }
 
     // ---- the application ----
@@ -219,17 +205,6 @@ impl ShardGroups {
         }
     }
 
-    /// Rejects the candidacies that the seeds have never accepted, because the cluster does not support them.
-    pub(crate) fn handle_unsupported(
-        &mut self,
-        cx: &mut Context,
-        topics: &mut Topics,
-        rejection: &Rejection,
-    ) {
-        self.reject(cx, topics, rejection, |candidacy| !candidacy.has_joined());
-        self.finish_ending(cx, u64::MAX);
-    }
-
     fn reject(
         &mut self,
         cx: &mut Context,
@@ -327,12 +302,11 @@ impl ShardGroups {
                     self.pauses.handle_handed_over(&candidacy.topic().name, cx.now);
                 }
             }
-            is_changed |= candidacy.poll_pauses(cx.now) && self.reports_failures;
+            is_changed |= candidacy.poll_pauses(cx.now);
             let Some(me) = me else { continue };
             match topics.state(candidacy.topic()).map(|state| candidacy.follow(cx, me, state, has_lease)) {
                 Some(TableOutcome::Dispossessed) => is_dispossessed = true,
                 Some(TableOutcome::RecordChanged) => is_changed = true,
-                Some(TableOutcome::DeclinesDue) => is_changed |= self.reports_failures,
                 Some(TableOutcome::Consistent) | None => {}
             }
             // Without a push from a connected seed, the peer cannot know whether it needs a lease.
@@ -408,15 +382,12 @@ impl ShardGroups {
                 self.candidacies.values_mut().filter_map(|it| it.list(&mut room)).collect();
             listed.sort_by_key(|candidacy| candidacy.number);
             let (declined, failed) = (declined_shards(&self.candidacies), self.failed.to_vec());
-            if !self.reports_failures || (declined.is_empty() && failed.is_empty()) {
+            if declined.is_empty() && failed.is_empty() {
                 return Record::ShardGroups(listed);
             }
             Record::FailingShardGroups(Box::new(FailingCandidacies { candidacies: listed, declined, failed }))
         };
-        // The recipients are chosen to accept the record, so it has one form.
-        self.sender.poll_update(now, member, &Ok(Form::Basic), |(), header| {
-            (header.with(current()), Contents::default())
-        })
+        self.sender.poll_update(now, member, |(), header| (header.with(current()), Contents::default()))
     }
 
     /// Returns when the application must have stopped working on the lost shards, if there are any.

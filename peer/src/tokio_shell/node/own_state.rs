@@ -283,7 +283,7 @@ impl Handle {
         });
         replaced.map_err(rejection)?;
         if let Err(error) = services.committed().await {
-            // Otherwise the change would take effect much later, such as after an upgrade.
+            // Otherwise the change would take effect much later, when the seeds accept a retry.
             let _ = services.update(|own| own.is_draining = was_draining);
             return Err(rejection(error));
         }

@@ -219,7 +219,7 @@ impl Services {
     /// # Errors
     ///
     /// Returns the reason if the seeds reject the advertisement or the peer stops. After a rejection, the peer retries
-    /// when the cluster is upgraded, and otherwise once a minute.
+    /// on each new session, and otherwise once a minute.
     pub async fn committed(&self) -> Result<(), ServiceError> {
         let revision = self.desired.borrow().advertisement_revision.number;
         self.wait_for_result(|it| it.advertisement.of(revision, None)).await

@@ -13,8 +13,8 @@ use crate::core::{Input, Peer};
 /// The maximum number of topics that an application watches. The other subscriptions are kept for its candidacies.
 pub const WATCHED_TOPICS_MAX: usize = SUBSCRIPTIONS_MAX - CANDIDACIES_PER_MEMBER_MAX;
 
-/// The state of a topic, the reason why there is none, or `None` until the peer knows either.
-type Known = Option<Result<Arc<TopicState>, Rejection>>;
+/// The state of a topic, or `None` until the peer knows it.
+type Known = Option<Arc<TopicState>>;
 
 /// A request from a handle. The queue has no bound, because `drop` cannot wait. Each handle sends two.
 #[derive(Debug)]
@@ -49,15 +49,15 @@ impl TopicWatch {
     /// peer has stopped.
     pub fn current(&self) -> Option<Arc<TopicState>> {
         self.known.has_changed().ok()?;
-        self.known.borrow().clone()?.ok()
+        self.known.borrow().clone()
     }
 
-    /// Waits for a state that this method has not returned yet. Fails if the seeds are too old, or with the reason `Ended`
-    /// if the peer has stopped. Dropping the future loses no change.
+    /// Waits for a state that this method has not returned yet. Fails with the reason `Ended` if the peer has stopped.
+    /// Dropping the future loses no change.
     pub async fn next(&mut self) -> Result<Arc<TopicState>, Rejection> {
         while self.known.has_changed().is_ok() && self.known.changed().await.is_ok() {
             if let Some(known) = self.known.borrow_and_update().clone() {
-                return known;
+                return Ok(known);
             }
         }
         Err(RejectReason::Ended.into())
@@ -120,8 +120,8 @@ impl TopicTable {
         for (topic, (_, sender)) in &self.watched {
             let known = core.topic(topic);
             // `Arc` compares the pointers first, so an unchanged state costs nothing.
-            if *sender.borrow() != known {
-                sender.send_replace(known);
+            if sender.borrow().as_ref() != known {
+                sender.send_replace(known.cloned());
             }
         }
     }

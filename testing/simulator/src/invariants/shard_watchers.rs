@@ -71,10 +71,10 @@ impl Invariant for ShardWatchers {
         self.watched.iter().find_map(|(peer, group)| {
             let core = processes.peers.iter().find(|(address, _)| address == peer)?.1?;
             match core.topic(&Topic::shard_group(group)) {
-                Some(Ok(state)) => {
-                    compare(*peer, group, &state, truth.shard_groups().get(group).map(|it| &*it.table)).err()
+                Some(state) => {
+                    compare(*peer, group, state, truth.shard_groups().get(group).map(|it| &*it.table)).err()
                 }
-                other => Some(format!("{peer} watches {group}, and has {other:?}")),
+                None => Some(format!("{peer} watches {group}, and has no state of it")),
             }
         })
     }

@@ -276,13 +276,12 @@ impl Simulation {
         let Some(core) = &self.peers[index].core else { return };
         for (group, seen) in self.workers.watches_of(index) {
             let topic = Topic::shard_group(group_name(group));
-            if let Some(Ok(state)) = core.topic(&topic)
-                && seen.as_ref().is_none_or(|seen| !Arc::ptr_eq(seen, &state))
+            if let Some(state) = core.topic(&topic)
+                && seen.as_ref().is_none_or(|seen| !Arc::ptr_eq(seen, state))
             {
-                let observed =
-                    Observed::OwnersChanged { peer: core.address(), group: &topic.name, state: &state };
+                let observed = Observed::OwnersChanged { peer: core.address(), group: &topic.name, state };
                 self.checker.observe(self.now, &observed);
-                *seen = Some(state);
+                *seen = Some(Arc::clone(state));
             }
         }
     }
