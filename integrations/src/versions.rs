@@ -22,25 +22,22 @@ use crate::long_lists::request_parts;
 pub enum NodeBuild {
     /// The node stated its release and versions.
     Stated(Build),
-    /// The node states nothing, so it supports only the first version.
-    Unstated,
     /// The member uses the JSON protocol, which has no versions.
     Json,
-    /// The seed did not answer, or no seed reported on the member.
+    /// The seed did not answer, or no seed reported the member's versions.
     Unknown,
 }
 
 impl NodeBuild {
     /// Returns the build of a native node that sent `statement`, or that sent none.
     pub(crate) fn of(statement: Option<&Build>) -> Self {
-        statement.cloned().map_or(NodeBuild::Unstated, NodeBuild::Stated)
+        statement.cloned().map_or(NodeBuild::Unknown, NodeBuild::Stated)
     }
 
     /// Returns the variant's name in output.
     pub fn kind(&self) -> &'static str {
         match self {
             NodeBuild::Stated(_) => "stated",
-            NodeBuild::Unstated => "unstated",
             NodeBuild::Json => "json",
             NodeBuild::Unknown => "unknown",
         }
@@ -50,7 +47,7 @@ impl NodeBuild {
     pub fn release(&self) -> Option<&str> {
         match self {
             NodeBuild::Stated(build) => Some(&build.release),
-            NodeBuild::Unstated | NodeBuild::Json | NodeBuild::Unknown => None,
+            NodeBuild::Json | NodeBuild::Unknown => None,
         }
     }
 
@@ -58,7 +55,6 @@ impl NodeBuild {
     pub fn versions(&self) -> Option<VersionRange> {
         match self {
             NodeBuild::Stated(build) => Some(build.versions),
-            NodeBuild::Unstated => Some(VersionRange::default()),
             NodeBuild::Json | NodeBuild::Unknown => None,
         }
     }
@@ -67,9 +63,8 @@ impl NodeBuild {
 /// A node's release and the versions that it supports.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct BuildJson {
-    /// `stated` if the node stated its release and versions. `unstated` if it states nothing and so supports only
-    /// version 1. `json` for a member that uses the JSON protocol. `unknown` if the seed did not answer, or if no seed
-    /// reported on the member.
+    /// `stated` if the node stated its release and versions. `json` for a member that uses the JSON protocol. `unknown`
+    /// if the seed did not answer, or if no seed reported the member's versions.
     kind: &'static str,
     /// The release number. Null unless `kind` is `stated`.
     release: Option<String>,

@@ -103,19 +103,19 @@ class DegradedTest(PageCase):
         self.assertEqual(self.headline_state(), "agreed")
 
     def test_versions_are_shown_as_text(self):
-        stated = {"kind": "stated", "release": "<b>0.2</b>", "min_version": 1, "max_version": 2}
-        unstated = {"kind": "unstated", "release": None, "min_version": 1, "max_version": 1}
+        stated = {"kind": "stated", "release": "<b>0.2</b>", "min_version": 8, "max_version": 9}
+        limited = {"kind": "stated", "release": "0.3", "min_version": 8, "max_version": 8}
 
         def versions(*builds):
             return {"members": [{"incarnation": i, "build": build} for i, build in enumerate(builds, 1)]}
 
-        seeds = (ready(S1, build=stated, cluster_version=1), ready(S2, build=unstated, cluster_version=1), down(S3))
+        seeds = (ready(S1, build=stated, cluster_version=8), ready(S2, build=limited, cluster_version=8), down(S3))
         self.visit(seeds=seed_list(*seeds), versions=versions(stated, {"kind": "unknown"}))
-        self.expect_tab("seeds", "release <b>0.2</b>, supports versions 1-2 leader .* not stated, supports version 1 ")
-        self.expect("#panel", r"Cluster version 1\.$")
-        self.expect_tab("members", "<b>0.2</b>, supports versions 1-2 name=p1 .* version unknown name=p2$")
+        self.expect_tab("seeds", "release <b>0.2</b>, supports versions 8-9 leader .* 0.3, supports version 8 ")
+        self.expect("#panel", r"Cluster version 8\.$")
+        self.expect_tab("members", "<b>0.2</b>, supports versions 8-9 name=p1 .* version unknown name=p2$")
         self.answer("versions", versions({"kind": "unknown"}, {"kind": "json"}))
-        self.expect("#panel", "supports versions 1-2 name=p1 .* JSON protocol name=p2$")
+        self.expect("#panel", "supports versions 8-9 name=p1 .* JSON protocol name=p2$")
         self.assert_readable("versions")
 
     def test_diverged_views_replace_agreement_with_a_warning(self):

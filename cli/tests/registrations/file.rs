@@ -104,9 +104,7 @@ fn drain_outlasts_a_restart_until_any_request_ends_it() {
     fixture.wait_for(&["a healthy draining"]);
     let (peer, list) = (fixture.cluster.address(PEER).to_string(), seed_list_path(fixture.cluster.path()));
     wait_for_success(&["drain", &peer, "--undo", "--config", list.to_str().unwrap()]);
-    wait_until("the first format", || {
-        fs::read_to_string(&file).unwrap().contains(r#""coterie_registrations": 1"#)
-    });
+    wait_until("a file without the drain", || !fs::read_to_string(&file).unwrap().contains("drain_reason"));
 }
 
 #[test]
@@ -115,12 +113,11 @@ fn drain_that_resigns_wins_no_election_after_a_restart() {
     let file = directory.path().join("registrations.json");
     let mut fixture =
         Fixture::start(&[], &["--registrations-file", file.to_str().unwrap(), "--campaign", "cron"]);
-    let has_format =
-        |it| fs::read_to_string(&file).unwrap().contains(&format!(r#""coterie_registrations": {it}"#));
+    let has_key = |key: &str| fs::read_to_string(&file).unwrap().contains(key);
     fixture.cluster.wait_for_all("LEADING", &[PEER]);
-    for (query, format) in [("", 2), ("?resign=true", 3), ("", 3)] {
+    for (query, resigns) in [("", false), ("?resign=true", true), ("", true)] {
         expect(fixture.http(), &format!("PUT /v1/drain{query}"), "", 204, "");
-        assert!(has_format(format));
+        assert_eq!((has_key("drain_reason"), has_key("drain_resigns")), (true, resigns));
     }
     fixture.cluster.wait_for_all("LEADERSHIP_ENDED", &[PEER]);
     assert_eq!(fixture.cluster.stop(PEER), Some(0));
@@ -132,7 +129,7 @@ fn drain_that_resigns_wins_no_election_after_a_restart() {
     fixture.cluster.wait_for("the leadership", mark, &[PEER], |_, event| event.event == "LEADING");
     let mut events = fixture.cluster.seen[mark..].iter().map(|(_, event)| event.event.as_str());
     assert_eq!(events.find(|it| ["CHANGE_REQUEST", "LEADING"].contains(it)), Some("CHANGE_REQUEST"));
-    assert!(has_format(1));
+    assert!(!has_key("drain_reason") && !has_key("drain_resigns"));
 }
 
 #[test]

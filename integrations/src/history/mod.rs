@@ -3,21 +3,12 @@
 mod event;
 mod time;
 
-use coterie_common::Feature;
 use coterie_common::history::{Gap, HistoryPart, Moment};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use event::{HistoryEventJson, HistoryMemberJson};
 pub use time::parse_time;
-
-/// Returns the error for a cluster that keeps no history.
-pub fn history_unsupported() -> String {
-    format!(
-        "the history starts with cluster version {}, which this cluster has not reached; run `coterie upgrade`",
-        Feature::History.version()
-    )
-}
 
 /// The place of an entry in the log and in time.
 #[derive(Debug, Serialize, ToSchema)]

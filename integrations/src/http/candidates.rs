@@ -10,7 +10,6 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use coterie_common::View;
 use coterie_common::base::limits::{GROUP_SHARDS_MAX, HTTP_CANDIDATE_TTL, HTTP_CANDIDATE_TTL_RANGE};
 use coterie_common::base::log_event::escape_controls;
 use coterie_common::net::options::parse_any_duration;
@@ -25,7 +24,7 @@ use utoipa::ToSchema;
 use crate::candidates::{CandidateApi, CandidateError, CandidateEvent, CandidateTarget, StoppedWork};
 use crate::http::body::RequestBody;
 use crate::http::client::Client;
-use crate::http::elections::{ElectionName, check_cluster_version};
+use crate::http::elections::ElectionName;
 use crate::http::problem::Problem;
 use crate::http::shard_groups::{ShardGroupName, group_name};
 use crate::http::state::HttpState;
@@ -144,8 +143,6 @@ pub(crate) async fn start_campaign(
     let ttl = parse_ttl(query.ttl.as_deref())?;
     let process = client.declare(query.ends_with_pid)?;
     check_empty(&body)?;
-    // The thread of low priority may have locked this node's view.
-    check_cluster_version(&shared, &View::default()).await?;
     stream(candidates, CandidateTarget::Election(name), ttl, process).await
 }
 

@@ -9,13 +9,12 @@ use axum::http::header::ETAG;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use coterie_common::state::election::check_name;
-use coterie_common::{Campaign, Epoch, Feature, KnownLeaders, Leaders, Version, View};
+use coterie_common::{Campaign, Epoch, KnownLeaders, Leaders, View};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
 use crate::cursor::Cursor;
-use crate::http::cluster_version::version_below;
 use crate::http::long_poll::{if_none_match, parse_wait};
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
@@ -72,16 +71,6 @@ struct LeaderJson<'a> {
     name: Option<&'a str>,
 }
 
-/// Returns the explanation for a cluster whose `version` has no elections, or `None` if it has them.
-pub fn elections_unsupported(version: Version) -> Option<String> {
-    let needed = Feature::Elections.version();
-    (version < needed).then(|| {
-        format!(
-            "elections need cluster version {needed}, but the cluster is at version {version}; run `coterie upgrade`"
-        )
-    })
-}
-
 /// The query of `/v1/elections`.
 #[derive(Debug, Deserialize)]
 pub(crate) struct ElectionsQuery {
@@ -107,7 +96,7 @@ pub(crate) struct ElectionName(String);
 /// List the leaders of all elections
 ///
 /// Returns the leaders that this node knows, which may lag behind the seeds. To long-poll, send `wait` together with
-/// `epoch` or `If-None-Match`. The status is 409 if the cluster needs `coterie upgrade` first.
+/// `epoch` or `If-None-Match`.
 #[utoipa::path(
     get,
     path = "/v1/elections",
@@ -131,7 +120,7 @@ pub(crate) async fn elections(
 /// Get the leader of an election
 ///
 /// An election without a candidate has a null `leader`. To long-poll, send `wait` together with `token` or
-/// `If-None-Match`. The status is 409 if the cluster needs `coterie upgrade` first.
+/// `If-None-Match`.
 #[utoipa::path(
     get,
     path = "/v1/elections/{name}",
@@ -218,7 +207,7 @@ async fn respond(
     headers: &HeaderMap,
 ) -> Result<Response, Problem> {
     let wait = wait.map(parse_wait).transpose()?;
-    check_cluster_version(shared, &*shared.own_view()?).await?;
+    shared.own_view()?;
     let mut receiver = shared.node.leaders();
     let current = scope.cursor(&receiver.borrow().announced);
     // The state that the client has, if this node can tell.
@@ -247,16 +236,6 @@ async fn respond(
         Scope::All => (tag, Json(ElectionsJson::new(&leaders, &view))).into_response(),
         Scope::One(name) => (tag, Json(ElectionJson::new(name, &leaders, &view))).into_response(),
     })
-}
-
-/// Fails if a seed reports a cluster version without elections.
-pub(crate) async fn check_cluster_version(shared: &HttpState, view: &View) -> Result<(), Problem> {
-    if shared.node.leaders().borrow().announced.epoch > Epoch(0) {
-        return Ok(());
-    }
-    let detail =
-        version_below(shared, view, Feature::Elections.version()).await.and_then(elections_unsupported);
-    detail.map_or(Ok(()), |detail| Err(Problem(StatusCode::CONFLICT, detail)))
 }
 
 #[cfg(test)]

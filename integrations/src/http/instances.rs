@@ -24,8 +24,7 @@ pub(crate) struct InstanceDetailsJson {
     weight: u16,
     /// `healthy`, `degraded` or `unhealthy`. A degraded instance still gets requests.
     health: String,
-    /// Why the instance is not healthy, such as `ready: status 503`. Present only if its member has sent a reason, which
-    /// needs cluster version 6.
+    /// Why the instance is not healthy, such as `ready: status 503`. Present only if its member has sent a reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
 }

@@ -18,7 +18,6 @@ pub(crate) mod body;
 pub(crate) mod candidates;
 pub(crate) mod certificate;
 mod client;
-pub(crate) mod cluster_version;
 pub(crate) mod connections;
 pub(crate) mod deaths;
 pub(crate) mod elections;

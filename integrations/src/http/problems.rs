@@ -19,7 +19,7 @@ pub(crate) struct ProblemListJson {
     problems: Vec<ClusterProblemJson>,
     /// The number of problems beyond the limit of 32 for each kind.
     omitted: u64,
-    /// Whether each seed can be stopped now. Null if no seed answers, or if the answering one runs a release before 0.5.0.
+    /// Whether each seed can be stopped now. Null if no seed answers.
     seeds: Option<Vec<SeedStopJson>>,
 }
 
@@ -53,7 +53,7 @@ struct ClusterProblemJson {
     summary: String,
     /// The whole description.
     detail: String,
-    /// The likely cause, or `cause unknown`. Null if the description states the cause, and from a seed before 0.5.0.
+    /// The likely cause, or `cause unknown`. Null if the description states the cause.
     cause: Option<String>,
     /// What an operator should do.
     next_step: String,

@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 use crate::http::instances::{address_of, is_healthy};
 use crate::http::members::TagFilter;
 use crate::http::problem::Problem;
-use crate::http::services::{DetailsQuery, Filter, ServiceName, StateQuery, check_catalog, check_name};
+use crate::http::services::{DetailsQuery, Filter, ServiceName, StateQuery, check_name};
 use crate::http::state::HttpState;
 
 const LABEL_PREFIX: &str = "__meta_coterie_";
@@ -55,7 +55,6 @@ pub(crate) async fn targets(
 ) -> Result<Json<Vec<TargetGroupJson>>, Problem> {
     let Query(TargetsQuery { service }) = query?;
     service.as_deref().map(check_name).transpose()?;
-    check_catalog(&shared).await?;
     let (view, catalog) = shared.view_and_catalog()?;
     let names =
         catalog.endpoint_names().filter(|name| service.as_deref().is_none_or(|wanted| wanted == *name));

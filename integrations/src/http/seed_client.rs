@@ -11,7 +11,7 @@ use coterie_common::net::observer::Circumstances;
 use coterie_common::net::observer::Observer;
 use coterie_common::state::shard_group::GroupSummary;
 use coterie_common::wire::message::{Evidence, Failures, SeedStatus, SessionMessage};
-use coterie_common::{MemberId, Past, Version};
+use coterie_common::{MemberId, Past};
 
 use crate::http::problem::Problem;
 use crate::node::NodeApi;
@@ -109,9 +109,8 @@ impl SeedClient<'_> {
         Err(unavailable(seeds))
     }
 
-    /// Fetches the shard groups, the failures and the cluster version. A seed that is out of sync counts only if no other
-    /// answers.
-    pub(crate) async fn shard_groups(self) -> Result<(Vec<GroupSummary>, Failures, Version), Problem> {
+    /// Fetches the shard groups and the failures. A seed that is out of sync counts only if no other answers.
+    pub(crate) async fn shard_groups(self) -> Result<(Vec<GroupSummary>, Failures), Problem> {
         let mut seeds = self.failover().await;
         let mut stale = None;
         while let Some(mut session) = seeds.next_session().await {
@@ -121,7 +120,7 @@ impl SeedClient<'_> {
                     return Err(session.failure("has not joined a cluster yet"));
                 }
                 let groups = session.shard_groups().await?;
-                Ok((status.stale_for, (groups, session.failures().clone(), session.cluster_version())))
+                Ok((status.stale_for, (groups, session.failures().clone())))
             };
             let read = read.await;
             match seeds.check(read) {

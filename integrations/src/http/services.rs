@@ -11,13 +11,12 @@ use axum::http::header::ETAG;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use coterie_common::{Catalog, Endpoint, Epoch, Feature, Tags, View, check_catalog_name};
+use coterie_common::{Catalog, Endpoint, Epoch, Tags, View, check_catalog_name};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::cursor::Cursor;
-use crate::http::cluster_version::version_below;
 use crate::http::instances::{InstanceDetailsJson, address_of, is_healthy};
 use crate::http::long_poll::{if_none_match, parse_wait};
 use crate::http::members::{RequiredTags, TagFilter};
@@ -204,7 +203,7 @@ pub(crate) struct DetailsQuery {
 /// List services
 ///
 /// Returns the instances that this node knows, which may lag behind the seeds. To long-poll, send `wait` together with
-/// `epoch` or `If-None-Match`. The status is 409 if the cluster needs `coterie upgrade` first.
+/// `epoch` or `If-None-Match`.
 #[utoipa::path(
     get,
     path = "/v1/services",
@@ -228,7 +227,7 @@ pub(crate) async fn services(
 /// Get the instances of a service
 ///
 /// A service that no member advertises has no instances. To long-poll, send `wait` together with `epoch` or
-/// `If-None-Match`. The status is 409 if the cluster needs `coterie upgrade` first.
+/// `If-None-Match`.
 #[utoipa::path(
     get,
     path = "/v1/services/{name}",
@@ -257,21 +256,6 @@ pub(crate) fn check_name(name: &str) -> Result<(), Problem> {
     check_catalog_name(name).map_err(Problem::bad_request)
 }
 
-/// Fails while the node has no view, or if the cluster's version has no services.
-pub(crate) async fn check_catalog(shared: &HttpState) -> Result<(), Problem> {
-    let (view, catalog) = shared.view_and_catalog()?;
-    let needed = Feature::Services.version();
-    if catalog.endpoint_names().next().is_none()
-        && let Some(version) = version_below(shared, &view, needed).await
-    {
-        let detail = format!(
-            "services need cluster version {needed}, but the cluster is at version {version}; run `coterie upgrade`"
-        );
-        return Err(Problem(StatusCode::CONFLICT, detail));
-    }
-    Ok(())
-}
-
 /// Answers a request for the service `name`, or for all services, after waiting for a change if the client asks to.
 async fn respond(
     shared: &HttpState,
@@ -281,7 +265,7 @@ async fn respond(
     headers: &HeaderMap,
 ) -> Result<Response, Problem> {
     let wait = poll.wait.as_deref().map(parse_wait).transpose()?;
-    check_catalog(shared).await?;
+    shared.view_and_catalog()?;
     // The ETag covers only the listed instances. Other changes of the view end no poll, and every node has the same tag.
     let etag_of = |view: &View, catalog: &Catalog| {
         let mut hasher = DefaultHasher::new();

@@ -3,12 +3,10 @@
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use coterie_common::state::record::{RecordKind, cluster_too_old};
+use coterie_common::View;
 use coterie_common::state::shard_group::{CandidateId, CandidateSummary, GroupSummary, check_group_name};
 use coterie_common::wire::message::Failures;
-use coterie_common::{Version, View};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -136,12 +134,6 @@ struct CandidateJson<'a> {
 #[expect(dead_code, reason = "it describes a path parameter")]
 pub(crate) struct ShardGroupName(String);
 
-/// Returns the explanation for a cluster whose `version` has no shard groups, or `None` if it has them.
-pub fn shard_groups_unsupported(version: Version) -> Option<String> {
-    let kind = RecordKind::ShardGroups;
-    (version < kind.version()).then(|| cluster_too_old(kind.name(), kind.version(), version).detail)
-}
-
 /// Returns the valid name of a group from the request's path.
 pub(crate) fn group_name(path: Result<Path<String>, PathRejection>) -> Result<String, Problem> {
     let Path(name) = path?;
@@ -153,15 +145,12 @@ pub(crate) fn group_name(path: Result<Path<String>, PathRejection>) -> Result<St
 /// groups too.
 async fn fetch(shared: &HttpState) -> Result<(Vec<GroupSummary>, Failures), Problem> {
     shared.own_view()?;
-    let (groups, failures, version) = shared.seeds().shard_groups().await?;
-    shard_groups_unsupported(version)
-        .map_or(Ok((groups, failures)), |detail| Err(Problem(StatusCode::CONFLICT, detail)))
+    shared.seeds().shard_groups().await
 }
 
 /// List the shard groups
 ///
-/// Returns each group with its candidates. A peer queries a seed for them. The status is 409 if the cluster needs
-/// `coterie upgrade` first.
+/// Returns each group with its candidates. A peer queries a seed for them.
 #[utoipa::path(
     get,
     path = "/v1/shard-groups",
@@ -174,8 +163,7 @@ pub(crate) async fn shard_groups(State(shared): State<HttpState>) -> Result<Resp
 
 /// Get a shard group and its candidates
 ///
-/// A group that does not exist has no shards and no candidates. The status is 409 if the cluster needs
-/// `coterie upgrade` first.
+/// A group that does not exist has no shards and no candidates.
 #[utoipa::path(
     get,
     path = "/v1/shard-groups/{name}",

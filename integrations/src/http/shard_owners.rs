@@ -15,17 +15,16 @@ use coterie_common::net::observer::ANSWER_TIME_MAX;
 use coterie_common::state::record::{Topic, TopicContent, TopicState};
 use coterie_common::state::rendezvous::Shards;
 use coterie_common::state::shard_group::{Owner, ShardTable};
-use coterie_common::{Epoch, RejectReason, View};
+use coterie_common::{Epoch, View};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
 use crate::cursor::Cursor;
-use crate::http::cluster_version::version_below;
 use crate::http::long_poll::{if_none_match, parse_wait};
 use crate::http::problem::Problem;
-use crate::http::shard_groups::{CandidacyJson, ShardGroupName, group_name, shard_groups_unsupported};
+use crate::http::shard_groups::{CandidacyJson, ShardGroupName, group_name};
 use crate::http::state::HttpState;
 use crate::node::KnownTopic;
 
@@ -128,8 +127,7 @@ pub(crate) struct OwnersQuery {
 /// Get the owners of a group's shards
 ///
 /// Returns the owners that this node knows, which may lag behind the seeds. A group that does not exist has no shards.
-/// To long-poll, send `wait` together with `epoch` or `If-None-Match`. The status is 404 if the group lacks `shard`, and
-/// 409 if the cluster needs `coterie upgrade` first.
+/// To long-poll, send `wait` together with `epoch` or `If-None-Match`. The status is 404 if the group lacks `shard`.
 #[utoipa::path(
     get,
     path = "/v1/shard-groups/{name}/owners",
@@ -192,12 +190,9 @@ pub(crate) async fn shard_owners(
         .into_response())
 }
 
-/// Follows `topic`, and waits a limited time for its first state. Fails without a view, or if the cluster is too old.
+/// Follows `topic`, and waits a limited time for its first state. Fails without a view.
 async fn subscribe(shared: &HttpState, topic: Topic) -> Result<watch::Receiver<KnownTopic>, Problem> {
-    let version = version_below(shared, &*shared.own_view()?, topic.kind.version()).await;
-    if let Some(detail) = version.and_then(shard_groups_unsupported) {
-        return Err(Problem(StatusCode::CONFLICT, detail));
-    }
+    shared.own_view()?;
     let mut receiver = shared.node.watch_topic(topic.clone());
     shared.recent_topics.keep(topic, receiver.clone());
     let _ = timeout(ANSWER_TIME_MAX, receiver.wait_for(Option::is_some)).await;
@@ -207,11 +202,7 @@ async fn subscribe(shared: &HttpState, topic: Topic) -> Result<watch::Receiver<K
 fn current(receiver: &watch::Receiver<KnownTopic>) -> Result<Arc<TopicState>, Problem> {
     match receiver.borrow().clone() {
         Some(Ok(state)) => Ok(state),
-        Some(Err(rejection)) => {
-            let needs_upgrade = rejection.reason == RejectReason::BadRequest;
-            let status = if needs_upgrade { StatusCode::CONFLICT } else { StatusCode::SERVICE_UNAVAILABLE };
-            Err(Problem(status, rejection.message().to_owned()))
-        }
+        Some(Err(rejection)) => Err(Problem(StatusCode::SERVICE_UNAVAILABLE, rejection.message().to_owned())),
         None => {
             let detail = "no seed has sent the owners of this group; run `coterie status` to check the seeds";
             Err(Problem(StatusCode::SERVICE_UNAVAILABLE, detail.to_owned()))

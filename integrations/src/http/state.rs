@@ -9,8 +9,7 @@ use axum::http::StatusCode;
 use coterie_common::net::check::check;
 use coterie_common::net::{Authenticator, Identity};
 use coterie_common::state::pinned::REJOIN_WARNING;
-use coterie_common::wire::message::ClusterId;
-use coterie_common::{Catalog, Role, Version, View, Wire, majority};
+use coterie_common::{Catalog, Role, View, Wire, majority};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
@@ -61,8 +60,6 @@ pub(crate) struct HttpState {
     pub(crate) options: Arc<HttpOptions>,
     pub(crate) node: Arc<dyn NodeApi>,
     pub(crate) known: Arc<watch::Sender<KnownMembers>>,
-    /// The cluster and the version that a seed last reported.
-    pub(crate) cluster_version: watch::Sender<Option<(ClusterId, Version)>>,
     pub(crate) recent_topics: RecentTopics,
     pub(crate) refusals: Refusals,
     /// The permits for event streams and long polls.
@@ -79,7 +76,6 @@ impl HttpState {
             options: Arc::new(options),
             node,
             known,
-            cluster_version: watch::Sender::default(),
             recent_topics: RecentTopics::default(),
             refusals: Refusals::new(),
             readers: Arc::new(Semaphore::new(READERS_MAX)),

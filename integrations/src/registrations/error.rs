@@ -17,7 +17,7 @@ pub(crate) enum RegistrationError {
     UnknownInstance(String),
     /// The check does not exist, or takes no reports.
     UnknownCheck(String),
-    /// A limit, the cluster version or another instance prevents the change. Nothing has changed.
+    /// A limit or another instance prevents the change. Nothing has changed.
     Refused(String),
     /// The scope of the peer's token does not allow the service or the address. Nothing has changed.
     NotAllowed(String),

@@ -11,16 +11,15 @@ use coterie_common::net::Failure;
 use coterie_common::net::platform::{
     FileLock, PRIVATE_MODE, Readers, limit_mode, open_private, read_text, regular_target, replace_file,
 };
-use coterie_common::{ConsulFields, Feature, Health, Timestamp};
+use coterie_common::{ConsulFields, Health, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::definition::{CheckDefinition, Definition};
 use super::id::RegistrationId::{self, Node};
 
-/// The versions of the format. The peer writes the lowest one that holds the content, so that it can be rolled back.
+/// The versions of the format. Each adds fields to the one before it. The peer reads all of them, and writes the latest.
 const FIRST_FORMAT: u64 = 1;
-const SECOND_FORMAT: u64 = 2;
 const LATEST_FORMAT: u64 = 3;
 
 /// The maximum number of edited files that the peer keeps.
@@ -50,24 +49,7 @@ impl Content {
         });
         let node =
             node.filter(|it| !it.checks.is_empty() || it.drain_reason.is_some() || !it.reports.is_empty());
-        let is_new = |it: &SavedInstance| {
-            !it.reports.is_empty()
-                || it.is_declared
-                || it.registration.checks.iter().any(|it| it.grpc.is_some())
-                || it
-                    .registration
-                    .to_instance(it.id.as_str(), Health::Healthy)
-                    .version()
-                    .supports(Feature::ConsulFields)
-        };
-        let format = if node.as_ref().is_some_and(|it| it.drain_resigns) {
-            LATEST_FORMAT
-        } else if node.is_some() || instances.iter().any(is_new) {
-            SECOND_FORMAT
-        } else {
-            FIRST_FORMAT
-        };
-        Content { coterie_registrations: format, instances, node }
+        Content { coterie_registrations: LATEST_FORMAT, instances, node }
     }
 
     /// Returns the registrations. That of the node comes first, so that no instance is published without its checks.
@@ -330,6 +312,13 @@ mod tests {
 }
 "#;
 
+    /// Returns `saved`, a file of `format`, as the peer writes it.
+    fn in_latest_format(saved: &str, format: u64) -> String {
+        let key = |format| format!("\"coterie_registrations\": {format},");
+        assert!(saved.contains(&key(format)), "{saved}");
+        saved.replace(&key(format), &key(LATEST_FORMAT))
+    }
+
     #[test]
     fn file_is_read_as_editors_save_it_and_written_back() {
         let directory = tempfile::tempdir().unwrap();
@@ -340,11 +329,11 @@ mod tests {
             let mut file = RegistrationsFile::open(&path).unwrap();
             let instances = file.take_instances();
             file.write(instances, |_| panic!("the file was not edited")).unwrap();
-            assert_eq!(std::fs::read_to_string(&path).unwrap(), SAVED);
+            assert_eq!(std::fs::read_to_string(&path).unwrap(), in_latest_format(SAVED, 1));
         }
     }
 
-    fn assert_read_and_written_back(saved: &str) {
+    fn assert_read_and_written_back(saved: &str, format: u64) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         std::fs::write(&path, saved).unwrap();
@@ -352,20 +341,20 @@ mod tests {
         let instances = file.take_instances();
         for (instances, is_whole) in [(Vec::new(), false), (instances, true)] {
             file.write(instances, |_| panic!("the file was not edited")).unwrap();
-            assert_eq!(std::fs::read_to_string(&path).unwrap() == saved, is_whole);
+            assert_eq!(std::fs::read_to_string(&path).unwrap() == in_latest_format(saved, format), is_whole);
         }
     }
 
     /// A peer wrote this file, which has every field that the second format adds. Every later release must read it.
     #[test]
     fn second_format_is_read_and_written_back() {
-        assert_read_and_written_back(include_str!("format-2.json"));
+        assert_read_and_written_back(include_str!("format-2.json"), 2);
     }
 
     /// A peer wrote this file after `coterie drain --host`.
     #[test]
     fn third_format_is_read_and_written_back() {
-        assert_read_and_written_back(include_str!("format-3.json"));
+        assert_read_and_written_back(include_str!("format-3.json"), 3);
     }
 
     #[test]

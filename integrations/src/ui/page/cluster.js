@@ -6,12 +6,6 @@ import { openEvents } from './events.js';
 import { describeUpdate } from './services.js';
 import { describeMoves } from './shards.js';
 
-/** The first cluster version with elections. */
-const ELECTIONS_VERSION = 3;
-
-/** The first cluster version with shard groups. */
-const SHARD_GROUPS_VERSION = 5;
-
 /** How long the node may take. A browser has six questions under way at most, so that one may wait for others. */
 export const ANSWER_MS_MAX = 10_000;
 
@@ -120,8 +114,8 @@ export class Cluster extends EventTarget {
   /** Whether `elections` and `shardGroups` have been loaded since the page last connected. */
   hasElections = false;
   hasShardGroups = false;
-  /** The last `version` that was known, or 0. */
-  lastVersion = 0;
+  /** Whether a seed has ever reported that it is in a cluster. */
+  hasFormed = false;
   /** `former` by incarnation, and the list from which that map was built. */
   #formerIndex = { list: null, map: null };
   /** When each running poll of the seeds began, by path. */
@@ -256,7 +250,7 @@ export class Cluster extends EventTarget {
     this.seeds = seeds.value ?? (this.seeds && unheard(this.seeds));
     // A seed that waits for the cluster to form lists no seeds, not even itself.
     if (this.seeds?.waiting) this.seeds.seeds = [this.seeds.waiting];
-    this.lastVersion = this.version || this.lastVersion;
+    this.hasFormed ||= this.version > 0;
     // Members from before a lost connection belong to a cluster that has been replaced by an empty one.
     if (this.isEmpty) [this.epoch, this.members, this.former, this.#news] = [0, new Map(), [], []];
     this.#tell();
@@ -279,7 +273,7 @@ export class Cluster extends EventTarget {
 
   /** Runs after each view change and on the timer. A long poll would hold one of the browser's six connections. */
   async #fetchLeaders() {
-    if (!this.hasView || (this.version > 0 && this.version < ELECTIONS_VERSION)) return;
+    if (!this.hasView) return;
     const answer = await json('/v1/elections', ANSWER_MS_MAX).catch(() => null);
     if (!answer?.elections || this.lost) return;
     this.elections.update(answer.elections);
@@ -288,7 +282,7 @@ export class Cluster extends EventTarget {
   }
 
   async #fetchShardGroups() {
-    if (!this.hasView || (this.version > 0 && this.version < SHARD_GROUPS_VERSION)) return;
+    if (!this.hasView) return;
     const answer = await json('/v1/shard-groups').catch(() => null);
     if (!answer?.groups || this.lost) return;
     const moves = describeMoves(this.shardGroups, answer.groups, ({ name, address }) => nameOf({ address, tags: { name } }));

@@ -8,9 +8,6 @@ import { counted, note, paginate, pairsOf, showEpoch, showTime, userText } from 
 import { keyed } from './patch.js';
 import { hrefWith, link, linkTo } from './routes.js';
 
-/** The first cluster version with a history. */
-const HISTORY_VERSION = 6;
-
 /** The number of events on one page. */
 const EVENTS_MAX = 50;
 
@@ -58,12 +55,7 @@ const markOf = (event) => {
  * A new `revision` reloads them.
  */
 export const loadHistory = ({ cluster, feeds }, parameters, revision = cluster.revision) => {
-  const version = cluster.lastVersion;
-  if (version === 0) return { events: null, problem: null };
-  if (version < HISTORY_VERSION) {
-    const problem = `The seeds keep no history at cluster version ${version}. It needs version ${HISTORY_VERSION}: run coterie upgrade.`;
-    return { events: null, problem };
-  }
+  if (!cluster.hasFormed) return { events: null, problem: null };
   const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value !== undefined));
   const { value, error } = feeds.get(`/v1/history?${query}`, revision);
   const failure = error && `Cannot ${value ? 'update' : 'load'} the history: ${error.message}`;

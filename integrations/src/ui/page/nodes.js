@@ -23,7 +23,7 @@ export const describeBuild = (build) => {
   const { kind, release, min_version: min, max_version: max } = build;
   if (kind === 'json') return 'JSON protocol';
   if (kind === 'unknown') return 'version unknown';
-  return `release ${release ?? 'not stated'}, supports ${min === max ? `version ${min}` : `versions ${min}-${max}`}`;
+  return `release ${release}, supports ${min === max ? `version ${min}` : `versions ${min}-${max}`}`;
 };
 
 /** Describes what is wrong with a member whose `state` is `well`, `suspected` or `unreachable`, or returns an empty string. */

@@ -18,7 +18,7 @@ import { shardGroupsView, shardGroupView } from './view-shards.js';
 const GROUPINGS_MAX = 200;
 
 /**
- * Each section's `title`, its `views` by the number of further segments of the path, the cluster `version` that it needs,
+ * Each section's `title`, its `views` by the number of further segments of the path,
  * and whether its present state `isKnown`. Leaders and owners are unknown until the first poll of the seeds ends.
  * The second segment must be a name, unless the section has its own `isValid`.
  *
@@ -26,13 +26,13 @@ const GROUPINGS_MAX = 200;
  * `items` to group, the `names` that it lists, and a shard `map` with a `caption`.
  */
 const SECTIONS = new Map([
-  ['services', { title: 'Services', views: { 0: servicesView, 1: serviceView, 3: instanceView }, version: 4, isKnown: ({ cluster }) => cluster.epoch > 0 }],
-  ['elections', { title: 'Elections', views: { 0: electionsView, 1: electionView }, version: 3, isKnown: ({ cluster, isPolled }) => isPolled && cluster.hasElections }],
-  ['shard-groups', { title: 'Shard groups', views: { 0: shardGroupsView, 1: shardGroupView }, version: 5, isKnown: ({ cluster, isPolled }) => isPolled && cluster.hasShardGroups }],
-  ['history', { title: 'History', views: { 0: historyView }, version: 0, isKnown: () => true }],
-  ['members', { title: 'Members', views: { 0: membersView, 1: memberView }, version: 0, isValid: isAddress, isKnown: ({ cluster, isPolled }) => isPolled && cluster.hasView }],
-  ['seeds', { title: 'Seeds', views: { 0: seedsView, 1: seedView }, version: 0, isValid: isAddress, isKnown: () => true }],
-  ['problems', { title: 'Problems', views: { 0: problemsView }, version: 0, isKnown: ({ cluster }) => Boolean(cluster.report ?? cluster.reportError) }],
+  ['services', { title: 'Services', views: { 0: servicesView, 1: serviceView, 3: instanceView }, isKnown: ({ cluster }) => cluster.epoch > 0 }],
+  ['elections', { title: 'Elections', views: { 0: electionsView, 1: electionView }, isKnown: ({ cluster, isPolled }) => isPolled && cluster.hasElections }],
+  ['shard-groups', { title: 'Shard groups', views: { 0: shardGroupsView, 1: shardGroupView }, isKnown: ({ cluster, isPolled }) => isPolled && cluster.hasShardGroups }],
+  ['history', { title: 'History', views: { 0: historyView }, isKnown: () => true }],
+  ['members', { title: 'Members', views: { 0: membersView, 1: memberView }, isValid: isAddress, isKnown: ({ cluster, isPolled }) => isPolled && cluster.hasView }],
+  ['seeds', { title: 'Seeds', views: { 0: seedsView, 1: seedView }, isValid: isAddress, isKnown: () => true }],
+  ['problems', { title: 'Problems', views: { 0: problemsView }, isKnown: ({ cluster }) => Boolean(cluster.report ?? cluster.reportError) }],
 ]);
 
 const describeView = (context) => {
@@ -41,9 +41,7 @@ const describeView = (context) => {
   const view = section?.views[rest.length];
   if (!view || (rest.length > 0 && !(section.isValid ?? isName)(rest[0]))) return { title: 'No such page', body: [note('The address names no view of this page.')] };
   const described = view(context, ...rest);
-  const version = cluster.lastVersion;
   const without = (text) => ({ title: described.title, hint: described.hint, body: [note(text), described.body.find((it) => it?.id === 'history') ?? null] });
-  if (version > 0 && version < section.version) return without(`${section.title} need cluster version ${section.version}: run coterie upgrade.`);
   if (section.isKnown(context) || cluster.isEmpty) return described;
   return without(cluster.lost ? `The present state is unknown while ${cluster.lostReason}.` : 'The present state is not known yet.');
 };
