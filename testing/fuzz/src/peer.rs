@@ -144,7 +144,13 @@ fn inputs(
         1 => Input::Dialled { address: other.address, connection: connections.allocate() },
         2 => Input::DialFailed { address: other.address, failure: DialFailure::Refused },
         3 => Input::DialFailed { address: other.address, failure: DialFailure::Other },
-        4 => Input::Frame { connection, wire: Wire::Native, message: message(stream)? },
+        4 => {
+            // A native `HELLO` counts only after a statement of versions.
+            let messages = [Message::Versions(Build::own(Version::LATEST)), message(stream)?];
+            return Some(
+                messages.map(|message| Input::Frame { connection, wire: Wire::Native, message }).into(),
+            );
+        }
         5 => Input::Frame { connection, wire: Wire::Json, message: message(stream)? },
         6 => Input::ConnectionEnded { connection },
         7 => Input::Session { seed, message: message(stream)? },
@@ -161,7 +167,11 @@ fn inputs(
             Input::Campaign(CampaignId(*campaigns), elections::name(stream))
         }
         13 => Input::Resign(CampaignId(campaigns.saturating_sub(stream.below(4)))),
-        14 => Input::Session { seed, message: Message::Versions(Build::own(Version::LATEST)) },
+        14 => {
+            let stated = Message::Session(SessionMessage::ClusterVersion(Version::LATEST));
+            let messages = [Message::Versions(Build::own(Version::LATEST)), stated];
+            return Some(messages.map(|message| Input::Session { seed, message }).into());
+        }
         // The shell passes only valid advertisements.
         17 if stream.below(4) == 0 => Input::PauseCampaigns,
         17 if stream.below(3) == 0 => Input::SetInstances(
