@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from nodes import DEADLINE
-from support import ClusterTest, FaultTest, first, until, wait_until, web, within_deadline
+from support import ClusterTest, FaultTest, first, until, wait_until, within_deadline
 
 import coterie
 import coterie.aio
