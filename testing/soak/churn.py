@@ -126,7 +126,8 @@ class Churn:
         command = (
             *(self.cluster.programs.program, "peer", ip, self._member_port, *COMMON_OPTIONS, "--log-file", "none"),
             *("--token-file", token, "--messages", messages, "--max-neighbours", 1, "--log-events", "membership"),
-            *("--tag", f"name={name},image={name:x<160}", *options),
+            # No address returns, and a state directory would cost each of these peers several syncs.
+            *("--state-dir", "none", "--tag", f"name={name},image={name:x<160}", *options),
         )
         with subprocess.Popen(
             [str(word) for word in command],
