@@ -1,6 +1,7 @@
 """A program written against the Python package of 0.5.0: `python_program.py SEED_LIST [TOKEN_FILE]`.
 
-This file is frozen. It uses the documented names, and exits with an error if one does not work. The seeds must grant leases.
+This file is frozen. It uses the documented names, and exits with an error if one does not work. The seeds must
+grant leases.
 """
 
 from __future__ import annotations
