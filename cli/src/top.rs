@@ -15,7 +15,7 @@ use coterie_common::{Instant, format_tags};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::screen::{Dashboard, Screen};
+use crate::screen::{Dashboard, Screen, Tone};
 use crate::seed_client::{AnySeed, print};
 use crate::snapshot::{Snapshot, observe_with_groups};
 
@@ -201,7 +201,11 @@ impl Overview {
                 format_tags(&member.tags)
             )
         });
-        Dashboard { alarm: self.problems.headline(), head, rows: rows.collect() }
+        Dashboard {
+            alarm: self.problems.headline(),
+            head,
+            rows: rows.map(|row| (Tone::Plain, row)).collect(),
+        }
     }
 
     /// Formats the tables of the services, the elections and the groups. `width` is the least width of their first column.

@@ -1,5 +1,6 @@
 //! Start-up options that members and seeds share: their address, the seed list and the event log.
 
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -77,8 +78,19 @@ impl NodeConfig {
                 Role::Peer => Error::NotAdmitted(format!("failed to join {late}")),
                 Role::Seed => Error::System(format!("failed to start {late}")),
             })?;
-        let listening = listening.map_err(|failure| match failure {
+        let listening = listening.map_err(|failure| match &failure {
             Failure::Usage(_) => Error::Usage(failure.to_string()),
+            // Each worker of a web server runs the same call, so a fixed port is a common mistake.
+            Failure::Running(error)
+                if role == Role::Peer
+                    && error
+                        .downcast_ref::<io::Error>()
+                        .is_some_and(|it| it.kind() == io::ErrorKind::AddrInUse) =>
+            {
+                Error::System(format!(
+                    "{failure}; each process needs its own port, and port 0 selects a free one"
+                ))
+            }
             Failure::Running(_) => Error::System(failure.to_string()),
         })?;
         if role == Role::Peer {

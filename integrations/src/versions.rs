@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::net::observer::Observer;
+use coterie_common::net::seed_failure::SeedFailure;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::wire::message::{ClusterId, MemberReport, SeedStatus, SessionMessage};
 use coterie_common::{Build, Member, MemberId, Version, VersionRange, Wire};
@@ -126,8 +127,7 @@ impl VersionSurvey {
                     Ok(build)
                 }
                 Err(failure) => {
-                    let text = failure.to_string();
-                    Err(text.strip_prefix(&format!("{seed}: ")).unwrap_or(&text).to_owned())
+                    Err(SeedFailure::of(&failure).map_or_else(|| failure.to_string(), |it| it.reason.clone()))
                 }
             };
             survey.seeds.push((seed.clone(), build));

@@ -20,7 +20,7 @@ use ratatui_crossterm::CrosstermBackend;
 use rustix::event::{PollFd, PollFlags, Timespec};
 
 use input::Input;
-pub(crate) use scene::Dashboard;
+pub(crate) use scene::{Dashboard, Tone};
 use scene::{Scene, draw_line};
 
 /// The number of lines that the Page Up and Page Down keys scroll.
@@ -70,8 +70,8 @@ impl Screen {
     }
 
     /// Adds an event, with node addresses replaced by names.
-    pub(crate) fn add_event(&mut self, line: String) {
-        self.scene.add_event(escape_controls(&replace_addresses(line, &self.names)).into_owned());
+    pub(crate) fn add_event(&mut self, tone: Tone, line: String) {
+        self.scene.add_event(tone, escape_controls(&replace_addresses(line, &self.names)).into_owned());
     }
 
     /// Handles pending key presses and returns the lines that they completed. A closed terminal counts as `quit`.

@@ -12,6 +12,42 @@ use ratatui_core::widgets::Widget;
 /// The maximum number of events kept for scrolling back.
 const EVENTS_MAX: usize = 1_000;
 
+/// The kind of news in a line, which selects its colour.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Tone {
+    #[default]
+    Plain,
+    /// A death, or the loss of the quorum.
+    Bad,
+    /// A suspicion or a pause.
+    Warning,
+    /// A join or a takeover.
+    Good,
+}
+
+impl Tone {
+    /// Returns the tone of the log event with this name.
+    pub(crate) fn of_event(name: &str) -> Self {
+        match name {
+            _ if name.starts_with("DEAD_") => Tone::Bad,
+            "QUORUM_LOST" => Tone::Bad,
+            "SUSPICION" | "SEED_LOST" => Tone::Warning,
+            "JOINED" => Tone::Good,
+            _ => Tone::Plain,
+        }
+    }
+
+    fn paint(self, text: &str) -> Line<'static> {
+        let colour = match self {
+            Tone::Plain => Color::Reset,
+            Tone::Bad => Color::Red,
+            Tone::Warning => Color::Yellow,
+            Tone::Good => Color::Green,
+        };
+        Line::styled(text.to_owned(), colour)
+    }
+}
+
 /// The top part of the screen: an alarm, a summary and a table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dashboard {
@@ -20,13 +56,13 @@ pub(crate) struct Dashboard {
     /// The lines that are always shown: a summary, then the column headings.
     pub(crate) head: Vec<String>,
     /// The table rows. They scroll if they do not fit.
-    pub(crate) rows: Vec<String>,
+    pub(crate) rows: Vec<(Tone, String)>,
 }
 
 impl Dashboard {
     /// Returns the whole content as plain text, for output that is not a terminal.
     pub(crate) fn text(&self) -> String {
-        let lines = self.alarm.iter().chain(&self.head).chain(&self.rows);
+        let lines = self.alarm.iter().chain(&self.head).chain(self.rows.iter().map(|(_, row)| row));
         lines.map(String::as_str).collect::<Vec<_>>().join("\n")
     }
 }
@@ -34,7 +70,7 @@ impl Dashboard {
 /// The recent events, and the scroll positions of the events and the table.
 #[derive(Debug, Default)]
 pub(super) struct Scene {
-    events: VecDeque<String>,
+    events: VecDeque<(Tone, String)>,
     /// The number of newest events that are scrolled out of view.
     event_scroll: usize,
     /// The number of leading table rows that are scrolled out of view.
@@ -43,8 +79,8 @@ pub(super) struct Scene {
 
 impl Scene {
     /// Adds an event. If the user has scrolled back, the visible events stay in place.
-    pub(super) fn add_event(&mut self, line: String) {
-        self.events.push_back(line);
+    pub(super) fn add_event(&mut self, tone: Tone, line: String) {
+        self.events.push_back((tone, line));
         self.event_scroll += usize::from(self.event_scroll > 0);
         if self.events.len() > EVENTS_MAX {
             self.events.pop_front();
@@ -53,7 +89,7 @@ impl Scene {
 
     /// Returns up to `most` of the newest events, oldest first.
     pub(super) fn recent_events(&self, most: usize) -> impl Iterator<Item = &String> {
-        self.events.iter().skip(self.events.len().saturating_sub(most))
+        self.events.iter().skip(self.events.len().saturating_sub(most)).map(|(_, line)| line)
     }
 
     /// Scrolls the table down by `by` rows, or up if `by` is negative.
@@ -94,17 +130,17 @@ impl Scene {
         self.event_scroll = self.event_scroll.min(self.events.len().saturating_sub(free_lines));
         let first = self.events.len().saturating_sub(free_lines + self.event_scroll);
         let events = self.events.iter().skip(first).take(free_lines);
-        lines.extend(events.map(|event| Line::styled(event.clone(), colour(event))));
+        lines.extend(events.map(|(tone, event)| tone.paint(event)));
         area.rows().zip(lines).for_each(|(row, line)| draw_line(&line, row, buffer));
     }
 
     /// Returns the rows that fit in `free_lines`. If some do not fit, the last line counts them.
-    fn visible_rows(&mut self, rows: &[String], free_lines: usize) -> Vec<Line<'static>> {
+    fn visible_rows(&mut self, rows: &[(Tone, String)], free_lines: usize) -> Vec<Line<'static>> {
         let shown = if rows.len() <= free_lines { rows.len() } else { free_lines.saturating_sub(1) };
         let hidden = rows.len() - shown;
         self.row_scroll = self.row_scroll.min(hidden);
         let seen = rows.iter().skip(self.row_scroll).take(shown);
-        let mut lines: Vec<Line<'static>> = seen.map(|row| Line::styled(row.clone(), colour(row))).collect();
+        let mut lines: Vec<Line<'static>> = seen.map(|(tone, row)| tone.paint(row)).collect();
         if hidden > 0 {
             let keys = if self.events.is_empty() { "PageDown" } else { "Shift+Up/Down" };
             lines.push(Line::styled(format!("… {hidden} more: {keys}"), Modifier::DIM));
@@ -126,21 +162,6 @@ pub(super) fn draw_line(line: &Line<'_>, row: Rect, buffer: &mut Buffer) {
     buffer[(row.x + width, row.y)].set_symbol("…");
 }
 
-/// Picks a line's colour: red for deaths and lost quorum, yellow for suspicions and pauses, green for joins
-/// and takeovers.
-fn colour(line: &str) -> Color {
-    let contains_any = |words: &[&str]| words.iter().any(|word| line.contains(word));
-    if contains_any(&["DEAD_", "QUORUM_LOST", " killed ", " exited "]) {
-        Color::Red
-    } else if contains_any(&["SUSPICION", " paused ", "SEED_LOST"]) {
-        Color::Yellow
-    } else if contains_any(&[" JOINED ", ", leads ", " took over ", " moved from "]) {
-        Color::Green
-    } else {
-        Color::Reset
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -155,14 +176,15 @@ mod tests {
     }
 
     fn dashboard(rows: usize) -> Dashboard {
-        let rows = (1..=rows).map(|row| format!("p{row}")).collect();
+        let rows = (1..=rows).map(|row| (Tone::Plain, format!("p{row}"))).collect();
         Dashboard { alarm: None, head: vec!["all agree".to_owned(), "node".to_owned()], rows }
     }
 
     #[test]
     fn marks_in_any_part_of_a_dashboard_stay_text() {
         let text = || "a\u{202e}b\u{2028}".to_owned();
-        let dashboard = Dashboard { alarm: Some(text()), head: vec![text(), text()], rows: vec![text()] };
+        let dashboard =
+            Dashboard { alarm: Some(text()), head: vec![text(), text()], rows: vec![(Tone::Plain, text())] };
         let seen = drawn(&mut Scene::default(), &dashboard);
         assert_eq!(seen.iter().filter(|line| line.contains(r"a\u202eb\u2028")).count(), 4, "{seen:?}");
     }
@@ -170,7 +192,7 @@ mod tests {
     #[test]
     fn long_table_scrolls_and_leaves_space_for_events() {
         let mut scene = Scene::default();
-        (1..=9).for_each(|event| scene.add_event(format!("event {event}")));
+        (1..=9).for_each(|event| scene.add_event(Tone::Plain, format!("event {event}")));
         let seen = drawn(&mut scene, &dashboard(20));
         assert_eq!(seen[..4], ["all agree", "node", "p1", "p2"]);
         assert_eq!(seen[7..], ["… 15 more: Shift+Up/Down", "", "event 7", "event 8", "event 9"]);
@@ -181,11 +203,11 @@ mod tests {
     #[test]
     fn new_event_keeps_the_scroll_position() {
         let mut scene = Scene::default();
-        (1..=20).for_each(|event| scene.add_event(format!("event {event}")));
+        (1..=20).for_each(|event| scene.add_event(Tone::Plain, format!("event {event}")));
         scene.scroll_events(10);
         let before = drawn(&mut scene, &dashboard(1));
         assert_eq!(before[3..5], ["… PageDown for newer events", "event 3"]);
-        scene.add_event("event 21".to_owned());
+        scene.add_event(Tone::Plain, "event 21".to_owned());
         assert_eq!(drawn(&mut scene, &dashboard(1)), before);
         scene.scroll_events(-100);
         assert_eq!(drawn(&mut scene, &dashboard(1))[11], "event 21");
@@ -195,7 +217,10 @@ mod tests {
     fn alarm_comes_first_and_long_rows_truncate() {
         let alarm = Some("NO QUORUM".to_owned());
         let wide = "東京".repeat(20);
-        let seen = drawn(&mut Scene::default(), &Dashboard { alarm, rows: vec![wide], ..dashboard(0) });
+        let seen = drawn(
+            &mut Scene::default(),
+            &Dashboard { alarm, rows: vec![(Tone::Plain, wide)], ..dashboard(0) },
+        );
         assert_eq!(seen[..2], ["", "          NO QUORUM"]);
         assert!(seen[5].ends_with('…'), "{}", seen[5]);
     }

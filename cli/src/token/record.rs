@@ -8,6 +8,7 @@ use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::check::check;
 use coterie_common::net::failover::open_first;
 use coterie_common::net::observer::Observer;
+use coterie_common::net::seed_failure::{SeedFailure, SeedFailureKind};
 use coterie_common::net::seed_source::{SeedSource, find_seed_list};
 use coterie_common::net::variables::variable;
 use coterie_common::net::{Authenticator, Failure, Identity};
@@ -21,9 +22,6 @@ use crate::seed_key::is_listed;
 
 /// How long the command waits for the record. The token works without it.
 const RECORD_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// A part of the reason with which the seeds of every release close a session whose key is not a seed's.
-const NO_CREDENTIAL: &str = "not_allowed";
 
 /// Why the seeds have not recorded a token.
 pub(super) enum NotRecorded {
@@ -79,18 +77,20 @@ async fn send(token: &Token, key: &SeedKey, list: &SeedList) -> Result<(), NotRe
         }
     }
     // A seed that is in no cluster yet refuses the key of every other seed too.
-    let refusals = answered.iter().chain(&unopened).map(ToString::to_string);
-    let refusals: Vec<_> = refusals.filter(|text| text.contains(NO_CREDENTIAL)).collect();
-    for name in names.iter().filter(|name| refusals.iter().any(|text| text.starts_with(&format!("{name}: "))))
-    {
+    for SeedFailure { seed: name, .. } in answered.iter().chain(&unopened).filter_map(refusal_of_key) {
         if check(&auth, Role::Seed, name, Identity::Seed(name)).await.is_ok() {
             return Err(NotRecorded::UnknownKey);
         }
     }
-    let cause = answered.into_iter().find(|failure| !failure.to_string().contains(NO_CREDENTIAL));
+    let cause = answered.into_iter().find(|failure| refusal_of_key(failure).is_none());
     Err(NotRecorded::Other(
         cause.unwrap_or_else(|| Failure::running("no seed of a running cluster is reachable")),
     ))
+}
+
+/// Returns the seed's answer, if `failure` is its refusal of a key that is not a seed's.
+fn refusal_of_key(failure: &Failure) -> Option<&SeedFailure> {
+    SeedFailure::of(failure).filter(|it| it.kind == SeedFailureKind::NoCredential)
 }
 
 async fn request(mut session: Observer, token: &Token) -> Result<(), Failure> {

@@ -88,6 +88,11 @@ impl Election {
         Some(format!("election {}: {leader} is first, but is unreachable", self.name))
     }
 
+    /// Returns whether the leader has taken over after a fault.
+    pub(super) fn has_taken_over(&self) -> bool {
+        self.leader.is_some() && self.takeover.is_some()
+    }
+
     /// Returns one line that names the leader and the time of its takeover.
     pub(super) fn summary(&self) -> String {
         let Election { name, token, .. } = self;

@@ -27,7 +27,7 @@ use coterie_common::net::process::stop_signal;
 use coterie_common::{Instant, Role};
 use rand::seq::IndexedRandom;
 
-use crate::screen::Screen;
+use crate::screen::{Screen, Tone};
 use crate::seed_client::print;
 use command::Action;
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent};
@@ -216,7 +216,7 @@ impl Up {
         if status::is_notable(event) && !(is_repeat && self.screen.is_terminal()) {
             let line =
                 if self.screen.is_terminal() { status::format_short(event) } else { event.line.clone() };
-            self.print_line(line)?;
+            self.print_news(Tone::of_event(&event.event), line)?;
         }
         if let Some(group) = &mut self.shard_group {
             group.handle_event(&self.cluster.nodes[index].name, event);
@@ -224,8 +224,9 @@ impl Up {
         if let Some(election) = &mut self.election
             && election.handle_event(&self.cluster.nodes[index].name, event)
         {
+            let tone = if election.has_taken_over() { Tone::Good } else { Tone::Plain };
             let line = election.summary();
-            self.print_line(line)?;
+            self.print_news(tone, line)?;
         }
         Ok(())
     }
@@ -248,7 +249,7 @@ impl Up {
                 group.handle_gone(&self.cluster.nodes[index].name);
             }
         }
-        group.poll_move().map_or(Ok(()), |line| self.print_line(line))
+        group.poll_move().map_or(Ok(()), |line| self.print_news(Tone::Good, line))
     }
 
     /// Starts timing a takeover if the node leads the election or holds shards. The caller must then inject `fault`.
@@ -262,8 +263,12 @@ impl Up {
     }
 
     fn print_line(&mut self, line: String) -> Result<(), Failure> {
+        self.print_news(Tone::Plain, line)
+    }
+
+    fn print_news(&mut self, tone: Tone, line: String) -> Result<(), Failure> {
         if self.screen.is_terminal() {
-            self.screen.add_event(line);
+            self.screen.add_event(tone, line);
             return Ok(());
         }
         print(&line).map(drop)
@@ -362,9 +367,11 @@ impl Up {
     fn execute_line(&mut self, line: &str) -> Result<Option<Result<String, String>>, Failure> {
         let mut result = Ok(String::new());
         for action in command::parse(line) {
+            let is_pause = matches!(action, Action::Stop(_));
             let Some(outcome) = self.execute_action(action)? else { return Ok(None) };
+            let tone = if is_pause && outcome.is_ok() { Tone::Warning } else { Tone::Plain };
             let (Ok(text) | Err(text)) = &outcome;
-            text.lines().try_for_each(|line| self.print_line(line.to_owned()))?;
+            text.lines().try_for_each(|line| self.print_news(tone, line.to_owned()))?;
             // If the line names several nodes, return the first error.
             result = result.and(outcome);
         }

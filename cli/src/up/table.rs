@@ -6,7 +6,7 @@ use coterie_common::{Role, majority};
 use super::election::Election;
 use super::shard_group::ShardGroup;
 use super::status::{NodeState, StatusBoard};
-use crate::screen::Dashboard;
+use crate::screen::{Dashboard, Tone};
 use coterie_local_cluster::Cluster;
 
 /// Builds the table. With loopback addresses it fits in 80 columns, so a group's shards replace the messages.
@@ -66,15 +66,23 @@ pub(super) fn table(
         let state = if alive || status.state == NodeState::Killed { status.state } else { NodeState::Exited };
         let removed = if status.is_removed && status.state != NodeState::Up { ", removed" } else { "" };
         let is_elected = election.and_then(Election::leader) == Some(&node.name);
-        let leads = if has_quorum && is_elected && !board.is_unreachable(index) { ", leads" } else { "" };
+        let is_leading = has_quorum && is_elected && !board.is_unreachable(index);
+        let leads = if is_leading { ", leads" } else { "" };
+        let tone = match state {
+            NodeState::Killed | NodeState::Exited => Tone::Bad,
+            NodeState::Paused => Tone::Warning,
+            _ if is_leading => Tone::Good,
+            _ => Tone::Plain,
+        };
         let state = format!("{}{}", state.as_str(), if removed.is_empty() { leads } else { removed });
-        rows.push(format!(
+        let row = format!(
             "{:<4} {:<4} {:<15} {pid:>7} {state:<17} {:>5} {leader:<6} {degree:>6} {count:>8}",
             node.name,
             node.record.role,
             node.record.address.to_string(),
             status.epoch
-        ));
+        );
+        rows.push((tone, row));
     }
     Dashboard { alarm, head, rows }
 }

@@ -14,14 +14,22 @@ pyo3::import_exception!(coterie._errors, UnsupportedError);
 pub(crate) fn raise(error: Error) -> PyErr {
     let text = error.to_string();
     match error {
-        // The crate has one variant for the timeout of a join and for a rejection.
-        Error::NotAdmitted(_) if text.starts_with("failed to join within") => DeadlineError::new_err(text),
         Error::Usage(_) | Error::TooLong { .. } | Error::NotAdmitted(_) => PyValueError::new_err(text),
         Error::System(_) => PyOSError::new_err(text),
         Error::Unsure(_) => DeadlineError::new_err(text),
         Error::NeedsUpgrade(_) => UnsupportedError::new_err(text),
         Error::Ended => LeftError::new_err(()),
         _ => RejectedError::new_err(text),
+    }
+}
+
+/// Returns the exception for the `error` of a join, which `is_late` if its timeout has passed.
+///
+/// The crate has one variant for that timeout and for a rejection.
+pub(crate) fn raise_for_join(error: Error, is_late: bool) -> PyErr {
+    match error {
+        Error::NotAdmitted(text) if is_late => DeadlineError::new_err(text),
+        error => raise(error),
     }
 }
 

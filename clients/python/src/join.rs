@@ -3,12 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coterie::{ChangeSource, Error, NetworkKind, Tags};
+use coterie::{ChangeSource, NetworkKind, Tags};
+use coterie_common::Instant;
+use coterie_common::base::clock::Clock;
 use coterie_common::detection::timeouts::RANGE;
 use coterie_common::net::token_file::join_token_beside;
 use pyo3::prelude::*;
 
-use crate::errors::{invalid, raise};
+use crate::errors::{invalid, raise_for_join};
 use crate::member::Member;
 use crate::operation::Operation;
 use crate::seed_list;
@@ -70,8 +72,9 @@ pub(crate) fn join(mut options: Options) -> PyResult<Operation> {
     if let Some(file) = options.token_file {
         join = join.token_file(file);
     }
-    if let Some(timeout) = options.timeout {
-        join = join.timeout(duration(timeout));
+    let timeout = options.timeout.map(duration);
+    if let Some(timeout) = timeout {
+        join = join.timeout(timeout);
     }
     if let Some(source) = options.accept_changes_from {
         join = join.accept_changes_from(change_source(&source)?);
@@ -82,17 +85,12 @@ pub(crate) fn join(mut options: Options) -> PyResult<Operation> {
     if let Some(seconds) = options.failure_timeout {
         join = join.failure_timeout(failure_timeout(seconds)?);
     }
-    Ok(Operation::new(async move { join.await.map(|member| Member::new(&member)).map_err(explain) }))
-}
-
-/// Each worker of a web server runs the same call, so a fixed port is a common mistake.
-fn explain(error: Error) -> PyErr {
-    raise(match error {
-        Error::System(text) if text.starts_with("cannot listen") && text.contains("in use") => {
-            Error::System(format!("{text}; each process needs its own port, and port 0 selects a free one"))
-        }
-        error => error,
-    })
+    Ok(Operation::new(async move {
+        // This clock starts before that of the join, so it has passed the timeout whenever the join has.
+        let clock = Clock::start();
+        let is_late = || timeout.is_some_and(|timeout| clock.now().since(Instant::START) >= timeout);
+        join.await.map(|member| Member::new(&member)).map_err(|error| raise_for_join(error, is_late()))
+    }))
 }
 
 fn duration(seconds: f64) -> Duration {

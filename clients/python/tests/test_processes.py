@@ -119,7 +119,7 @@ class ProcessTest(ClusterTest):
             self.assertEqual(str(watch.current().shard_owner(0).id), member)
 
     def test_port_in_use_is_named(self):
-        with self.assertRaisesRegex(OSError, f"cannot listen on {self.watcher.address}: .* in use"):
+        with self.assertRaisesRegex(OSError, f"cannot listen on {self.watcher.address}: .* in use.* its own port"):
             self.join(address=self.watcher.address)
 
     def test_names_are_resolved_after_main_thread_returns(self):

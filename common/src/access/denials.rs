@@ -23,9 +23,6 @@ const ACTION_BYTES_MAX: usize = 64;
 /// The maximum length of a logged reason, which may quote the client.
 const REASON_BYTES_MAX: usize = 512;
 
-/// The error of a connection whose remote end poses as another node.
-pub const WRONG_KEY: &str = "claimed an identity that does not match its TLS key";
-
 /// A refused request. No field may hold a secret.
 #[derive(Clone, Debug)]
 pub struct Denial {

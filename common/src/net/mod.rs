@@ -16,7 +16,8 @@ pub mod witness;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use client::{
-    check, departures, exit_report, failover, observer, own_host, problems, request, seed_source, snapshot,
+    check, departures, exit_report, failover, observer, own_host, problems, request, seed_failure,
+    seed_source, snapshot,
 };
 #[cfg(feature = "cli")]
 pub use program::{arguments, options, process};
@@ -38,6 +39,7 @@ pub use probe::Prober;
 pub use stream::Stream;
 pub use timer::Timer;
 pub use transport::outbox::{ConnectionEvent, Outbox, Overflow};
+pub use transport::violation::Violation;
 
 /// Locks `mutex`, even if a thread panicked while it held the lock.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -106,8 +106,8 @@ impl Rejection {
         Rejection { reason, detail: detail.into() }
     }
 
-    /// Returns the answer to a correct report about a member that has since returned. Its reason is one that older
-    /// reporters know. Newer ones recognise the detail.
+    /// Returns the answer to a correct report about a member that has since returned. The reporter recognises it by
+    /// its detail.
     pub fn returned_from_pause() -> Self {
         Rejection::new(RejectReason::Alive, super::pinned::RETURNED_FROM_PAUSE)
     }

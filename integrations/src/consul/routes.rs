@@ -14,7 +14,7 @@ use super::error::{ConsulError, Unsupported};
 use super::parameters::Parameters;
 use super::state::ConsulState;
 use super::{agent, catalog, health, kv, members, status};
-use crate::http::access::{Endpoints, TOKEN_HEADER, authorize};
+use crate::http::access::{Endpoints, ForConsul, TOKEN_HEADER, authorize};
 use crate::http::problem::Problem;
 
 /// The groups of routes that only Consul has, each with the explanation that a client gets.
@@ -88,12 +88,12 @@ async fn admit(State(state): State<ConsulState>, mut request: Request, next: Nex
     if let Some(token) = consul_token(&request) {
         request.headers_mut().insert(TOKEN_HEADER, token);
     }
+    request.extensions_mut().insert(ForConsul);
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let ends = request.extensions().get::<Endpoints>().copied();
     let mut response = authorize(State(state.http.clone()), request, next).await.unwrap_or_else(|refusal| {
         let Problem(status, detail) = refusal.problem;
-        ConsulError::new(status, detail.replace("`Authorization: Bearer TOKEN`", "`X-Consul-Token: TOKEN`"))
-            .into_response()
+        ConsulError::new(status, detail).into_response()
     });
     if let Some(Unsupported(reason)) = response.extensions_mut().remove() {
         state.log_unsupported(ends, (&method, uri.path()), &reason).await;

@@ -8,12 +8,10 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use coterie_common::net::platform::{Readers, read_text, regular_target, replace_file};
+use coterie_common::state::pinned::{HOSTS_HEAD, is_generated_hosts_file};
 use coterie_common::{Catalog, Member, View};
 
 use crate::files::template::Template;
-
-/// The first line of a hosts file. Every release recognises its own files by this exact text, so it must not change.
-const HOSTS_HEAD: &str = "# The members of this cluster. Written anew when they change.\n";
 
 /// The maximum length of a host name.
 const NAME_MAX: usize = 253;
@@ -155,7 +153,7 @@ impl ManagedFile {
 /// Whether `path` has content that Coterie did not write, as `/etc/hosts` itself does.
 fn has_foreign_content(path: &Path) -> bool {
     let has_content = is_regular(path) && path.metadata().is_ok_and(|metadata| metadata.len() > 0);
-    let is_own = |text: String| text.trim().is_empty() || text.starts_with(HOSTS_HEAD.trim_end());
+    let is_own = |text: String| text.trim().is_empty() || is_generated_hosts_file(&text);
     has_content && !read_text(path).is_ok_and(is_own)
 }
 

@@ -173,6 +173,21 @@ pub(super) fn has_token(request: &Parts, token: &str) -> bool {
 /// Why a check refuses a request, as a code and as a text.
 type Refusal = (Code, &'static str);
 
+/// Marks a request to Consul's API, whose clients send a token in another header.
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(feature = "consul"), expect(dead_code, reason = "only Consul's API adds it"))]
+pub(crate) struct ForConsul;
+
+/// Ends the `advice` to send a token with the header that the client of `request` uses.
+macro_rules! with_header {
+    ($request:expr, $advice:literal) => {
+        match $request.extensions.get() {
+            Some(ForConsul) => concat!($advice, " as `X-Consul-Token: TOKEN`"),
+            None => concat!($advice, " as `Authorization: Bearer TOKEN`"),
+        }
+    };
+}
+
 /// Checks a write. The error says what the client must supply.
 fn check_write(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), Refusal> {
     let token = tokens.write;
@@ -223,7 +238,7 @@ fn check_write(request: &Parts, tokens: Tokens<'_>, security: Security) -> Resul
         Some(token) if has_token(request, token) => Ok(()),
         Some(_) => Err((
             Code::TokenNeeded,
-            "missing or wrong token; send the token from --http-token as `Authorization: Bearer TOKEN`",
+            with_header!(request, "missing or wrong token; send the token from --http-token"),
         )),
         None if security.needs_token() => {
             Err((Code::TokenNeeded, "a write needs a token; start this node with --http-token"))
@@ -247,10 +262,10 @@ fn check_members_read(request: &Parts, tokens: Tokens<'_>, security: Security) -
     }
     let reason = match (tokens.read, tokens.write) {
         (Some(_), _) => {
-            "a read needs a token; send the token from --http-read-token as `Authorization: Bearer TOKEN`"
+            with_header!(request, "a read needs a token; send the token from --http-read-token")
         }
         (None, Some(_)) => {
-            "a read needs a token; send the token from --http-token as `Authorization: Bearer TOKEN`"
+            with_header!(request, "a read needs a token; send the token from --http-token")
         }
         (None, None) => "a read needs a token; start this node with --http-read-token or --http-token",
     };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use coterie_common::net::observer::Observer;
+use coterie_common::net::seed_failure::{SeedFailure, SeedFailureKind};
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::wire::message::{DrainCause, SeedStatus};
 use futures_util::future::join_all;
@@ -84,6 +85,8 @@ struct SeedJson {
     status: Option<SeedStatusJson>,
     /// The error, if the request for the status failed.
     error: Option<String>,
+    /// Whether the request failed because the seed accepted the connection and did not answer in time.
+    timed_out: bool,
 }
 
 /// The status that a seed reports about itself.
@@ -171,7 +174,13 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
     let first_applied = first.applied;
     let waiting = seeds.is_empty().then(|| {
         let seed = first.seed.clone();
-        SeedJson { seed, votes: false, status: Some(SeedStatusJson::new(first, &session)), error: None }
+        SeedJson {
+            seed,
+            votes: false,
+            status: Some(SeedStatusJson::new(first, &session)),
+            error: None,
+            timed_out: false,
+        }
     });
     let mut newest = (first_applied, session.failures().clone());
     let drains = session.drains().await.unwrap_or_default();
@@ -187,6 +196,8 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
     });
     let mut suspected = BTreeSet::new();
     let seeds = join_all(queries).await.into_iter().map(|(seed, votes, status)| {
+        let failure = status.as_ref().err().and_then(SeedFailure::of);
+        let timed_out = failure.is_some_and(|it| it.kind == SeedFailureKind::NoAnswer);
         let (status, error) = match status {
             Ok((status, session)) => {
                 suspected.extend(status.suspected.iter().map(ToString::to_string));
@@ -198,7 +209,7 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
             }
             Err(failure) => (None, Some(failure.to_string())),
         };
-        SeedJson { seed, votes, status, error }
+        SeedJson { seed, votes, status, error, timed_out }
     });
     let seeds = seeds.collect();
     let (_, failures) = newest;

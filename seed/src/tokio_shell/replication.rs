@@ -143,7 +143,7 @@ async fn forward_requests(
                     }
                     LogMessage::Request { .. } => {}
                 },
-                Some(((), ConnectionEvent::Ended(error))) => return reason.map(|reason| error.unwrap_or(reason)),
+                Some(((), ConnectionEvent::Ended(error))) => return reason.map(|reason| error.map_or(reason, |it| it.to_string())),
                 Some(_) => {}
                 None => return reason,
             },

@@ -278,7 +278,9 @@ async fn count_views(
                 continue;
             }
             ConnectionEvent::Message { message: Message::Close(reason), .. } => reason.to_string(),
-            ConnectionEvent::Ended(reason) => reason.unwrap_or_else(|| "no reason given".to_owned()),
+            ConnectionEvent::Ended(reason) => {
+                reason.map_or_else(|| "no reason given".to_owned(), |it| it.to_string())
+            }
             ConnectionEvent::Message { .. } | ConnectionEvent::Progress(_) | ConnectionEvent::Drained => {
                 continue;
             }

@@ -7,7 +7,7 @@
 use std::io::Write;
 
 use coterie_common::base::log_event::quoted;
-use coterie_common::health::warnings::{HOOK_FAILING, Received};
+use coterie_common::health::warnings::Received;
 use coterie_common::identity::proof::Proof;
 use coterie_common::net::key_file::read_key;
 use coterie_common::net::platform::read_text;
@@ -47,15 +47,11 @@ pub(crate) fn target(input: &[u8]) {
     );
 }
 
-/// A node may pass a warning on, which must not change it. Only a hook's warning loses text, because it can hold a secret.
+/// A node may pass a warning on, which must not change it.
 fn check_warning(text: &str) {
     let received = Received::new(text);
-    assert_eq!(Received::new(&received.text), received);
-    assert_eq!(
-        received.text,
-        if received.kind == Some(&HOOK_FAILING) { received.key.as_str() } else { text }
-    );
-    assert!(received.status_text().contains(": "), "programs split the status at its colon");
+    assert_eq!(received.text, text);
+    assert!(text.starts_with(&received.key));
 }
 
 fn check_round_trip<T: std::str::FromStr + ToString + PartialEq>(text: &str) {

@@ -4,6 +4,7 @@ use super::kinds::{self, Kind};
 use crate::base::short_line::short_line;
 use crate::health::warnings::{Received, WARN_AFTER};
 use crate::health::wording::rough_duration;
+use crate::state::pinned::{CAUSE_UNKNOWN, is_cause_unknown};
 use crate::wire::message::{Affected, Problem, ProblemList, SeedStatus, Severity};
 use crate::{Extensions, Timestamp, majority};
 
@@ -12,9 +13,6 @@ const PER_KIND_MAX: usize = 32;
 
 /// The maximum length of a problem's key, summary and detail, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
-
-/// The cause of a symptom for which the nodes have no evidence.
-const CAUSE_UNKNOWN: &str = "cause unknown";
 
 impl Problem {
     /// Creates a problem that affects what `key` names, or the whole cluster if that is empty.
@@ -48,7 +46,7 @@ impl Problem {
 
     /// Returns the cause with its label, if the problem has one.
     pub fn describe_cause(&self) -> Option<String> {
-        self.cause().map(|it| if it == CAUSE_UNKNOWN { it } else { format!("likely cause: {it}") })
+        self.cause().map(|it| if is_cause_unknown(&it) { it } else { format!("likely cause: {it}") })
     }
 
     /// Replaces what the problem affects.
@@ -150,19 +148,6 @@ impl ProblemList {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn warning_of_a_hook_has_only_its_option() {
-        let detail = |warning| Problem::of_seed_warning("s1", &Received::new(warning)).detail;
-        assert_eq!(
-            detail("--on-event curl -H 'Key: secret' is failing: exit 1"),
-            "seed s1: --on-event is failing"
-        );
-        assert_eq!(
-            detail("reloading --template for a.txt is failing: line 1"),
-            "seed s1: --template is failing"
-        );
-    }
 
     #[test]
     fn next_step_of_a_seed_warning_is_its_remedy() {

@@ -136,4 +136,13 @@ impl Warning {
             Detail::Replaced(clause) => format!("{key}, {clause}"),
         }
     }
+
+    /// Returns the text for a seed's status. Programs split it at the first colon, so it has a detail even if that is private.
+    pub(super) fn status_text(&self, detail: &str) -> String {
+        let text = self.public_text(Role::Seed, detail);
+        match self.kind.detail {
+            Detail::Public | Detail::PublicOnSeeds => text,
+            Detail::Private | Detail::Replaced(_) => format!("{text}: see the seed's log"),
+        }
+    }
 }

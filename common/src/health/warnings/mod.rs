@@ -57,7 +57,7 @@ kinds! {
     }
 
     SEED_NOT_CONNECTED {
-        key: pinned::NOT_CONNECTED_WARNING,
+        key: "seed *address* is not connected",
         nodes: Nodes::Seeds,
         detail: Detail::Public,
         meaning: "The other seed refuses connections, does not answer, does not resolve, or belongs to \
@@ -471,7 +471,7 @@ kinds! {
     }
 
     CERTIFICATE_EXPIRING {
-        key: pinned::CERTIFICATE_WARNING,
+        key: "the HTTPS certificate needs renewal",
         nodes: Nodes::All,
         detail: Detail::PublicOnSeeds,
         meaning: "A certificate in `--http-cert` has expired, or has less than 7 days and less than a tenth \

@@ -1,10 +1,9 @@
-//! Maps the text of another node's warning to its declared kind. The messages carry only texts.
+//! Maps the text of another node's warning to its declared kind. The messages of release 0.5.0 carry only texts.
 
 use super::kind::{Detail, Kind};
 use super::{ALL, HOOK_FAILING};
-use crate::state::pinned::failing_hook_option;
 
-/// A health warning of another node, without anything that a reader may not see.
+/// A health warning of another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Received {
     /// The kind, or `None` if only a later release declares it.
@@ -20,25 +19,10 @@ pub struct Received {
 impl Received {
     /// Reads the `text` of a warning.
     pub fn new(text: &str) -> Self {
-        if let Some(option) = failing_hook_option(text) {
-            let key = HOOK_FAILING.key_with(option);
-            return Received {
-                kind: Some(&HOOK_FAILING),
-                text: key.clone(),
-                key,
-                name: Some(option.to_owned()),
-            };
-        }
         let key = text.split_once(": ").map_or(text, |(key, _)| key);
-        let declared = ALL.iter().filter(|kind| ***kind != HOOK_FAILING);
-        let (kind, name) = declared.copied().find_map(|kind| Some((kind, name_in(key, kind)?))).unzip();
+        let (kind, name) = ALL.iter().copied().find_map(|kind| Some((kind, name_in(key, kind)?))).unzip();
         let name = name.filter(|name| !name.is_empty()).map(str::to_owned);
         Received { kind, key: key.to_owned(), name, text: text.to_owned() }
-    }
-
-    /// Returns the text for a seed's status. Programs split it at the first colon, so it has a detail even if that is private.
-    pub fn status_text(self) -> String {
-        if self.text == self.key { format!("{}: see the seed's log", self.key) } else { self.text }
     }
 
     /// Returns whether this is the warning of `kind` about `name`.
@@ -54,6 +38,8 @@ fn name_in<'a>(key: &'a str, kind: &Kind) -> Option<&'a str> {
         Detail::Public | Detail::PublicOnSeeds | Detail::Private => key,
     };
     match kind.around_name() {
+        // The name of a hook is an option. Without that rule, the key would match warnings of a later release.
+        Some(_) if *kind == HOOK_FAILING && !key.starts_with("--") => None,
         Some((before, after)) => key.strip_circumfix(before, after),
         None => (key == kind.key).then_some(""),
     }
@@ -78,6 +64,21 @@ mod tests {
                 assert_eq!(received.text, text);
             }
         }
+    }
+
+    #[test]
+    fn each_key_of_the_previous_release_has_its_kind() {
+        for key in include_str!("keys-0.5.0.txt").lines() {
+            assert_eq!(ALL.iter().filter(|kind| kind.key == key).count(), 1, "{key}");
+        }
+    }
+
+    #[test]
+    fn hook_is_recognised_by_its_option() {
+        for text in ["--on-event is failing", "--on-event is failing: see the seed's log"] {
+            assert!(Received::new(text).is_about(&HOOK_FAILING, "--on-event"), "{text}");
+        }
+        assert_eq!(Received::new("the disk is failing").kind, None);
     }
 
     #[test]

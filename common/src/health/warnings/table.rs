@@ -89,8 +89,16 @@ impl Warnings {
 
     /// Returns the public text and the duration of each warning that was logged and has not cleared.
     pub fn active(&self, now: Instant, role: Role) -> impl Iterator<Item = (String, Duration)> + '_ {
-        let active = self.all.iter().filter(|it| it.logged.is_some() && it.cleared_at.is_none());
-        active.map(move |it| (it.warning.public_text(role, &it.detail), now.since(it.since)))
+        self.lasting().map(move |it| (it.warning.public_text(role, &it.detail), now.since(it.since)))
+    }
+
+    /// Like [`active`](Self::active), with the texts for a seed's status. Each has a colon and a detail.
+    pub fn for_status(&self, now: Instant) -> impl Iterator<Item = (String, Duration)> + '_ {
+        self.lasting().map(move |it| (it.warning.status_text(&it.detail), now.since(it.since)))
+    }
+
+    fn lasting(&self) -> impl Iterator<Item = &Raised> {
+        self.all.iter().filter(|it| it.logged.is_some() && it.cleared_at.is_none())
     }
 
     /// Returns the texts that a member reports: the public text of each logged warning, until its clearing is logged.
@@ -206,6 +214,9 @@ mod tests {
         assert_eq!(Vec::from_iter(warnings.reported()), expected);
         expected[3] = "cannot accept connections: so";
         assert_eq!(Vec::from_iter(warnings.active(at(5_000), Role::Seed).map(|(text, _)| text)), expected);
+        expected[0] = "--on-event is failing: see the seed's log";
+        expected[2] = "an edit of --services-dir is not applied, so a restart may fail: see the seed's log";
+        assert_eq!(Vec::from_iter(warnings.for_status(at(5_000)).map(|(text, _)| text)), expected);
     }
 
     #[test]

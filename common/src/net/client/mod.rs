@@ -8,5 +8,6 @@ pub mod observer;
 pub mod own_host;
 pub mod problems;
 pub mod request;
+pub mod seed_failure;
 pub mod seed_source;
 pub mod snapshot;

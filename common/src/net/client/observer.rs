@@ -6,12 +6,14 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::seed_failure::SeedFailureKind;
 use crate::base::clock::Clock;
 use crate::base::limits::TRANSFER_PAUSE_MAX;
 use crate::identity::seed_list::{parse_port, split_host_port};
 use crate::net::Failure;
 use crate::net::connection;
-use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox};
+use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox, Violation};
+use crate::state::pinned::is_missing_credential;
 use crate::state::shard_group::GroupSummary;
 use crate::wire::message::history::{HistoryMessage, HistoryPart, HistoryQuery};
 use crate::wire::message::{
@@ -61,7 +63,7 @@ impl Observer {
     /// Opens a session with `seed`, a `host:port` as in the seed list.
     pub async fn open(auth: &Authenticator, seed: &str) -> Result<Self, Failure> {
         let name = seed.to_owned();
-        let problem = |text: String| Failure::running(format!("{name}: {text}"));
+        let problem = |text: String| SeedFailureKind::Other.at(&name, &text);
         let (_, port) = split_host_port(&name).map_err(Failure::usage)?;
         parse_port(port).map_err(Failure::usage)?;
         let stream = auth.dial_named(&name, Identity::Seed(&name), ANSWER_TIME_MAX).await.map_err(problem)?;
@@ -203,6 +205,9 @@ impl Observer {
                         continue;
                     }
                     Message::Pong { ready, .. } => return self.check_cluster_version(ready).map(|()| None),
+                    Message::Close(CloseReason::Rejected(reason)) if is_missing_credential(&reason) => {
+                        return Err(SeedFailureKind::NoCredential.at(&self.name, &reason));
+                    }
                     Message::Close(CloseReason::Rejected(reason)) => reason,
                     Message::Close(reason) => reason.to_string(),
                     _ => continue,
@@ -212,9 +217,7 @@ impl Observer {
                     continue;
                 }
                 ConnectionEvent::Drained => continue,
-                ConnectionEvent::Ended(reason) => {
-                    reason.unwrap_or_else(|| "closed the connection".to_owned())
-                }
+                ConnectionEvent::Ended(violation) => Violation::describe_end(violation),
             };
             return Err(self.failure(&reason));
         }
@@ -242,7 +245,7 @@ impl Observer {
     }
 
     fn no_answer(&self) -> Failure {
-        self.failure("no answer")
+        SeedFailureKind::NoAnswer.at(&self.name, "no answer")
     }
 
     /// Sends `request`, and returns the first value that `wanted` extracts from a message.
@@ -372,6 +375,6 @@ impl Observer {
 
     /// Returns an error that names the seed.
     pub fn failure(&self, reason: &str) -> Failure {
-        Failure::running(format!("{}: {reason}", self.name))
+        SeedFailureKind::Other.at(&self.name, reason)
     }
 }

@@ -188,7 +188,8 @@ impl OwnAddress {
 
     fn bind_obstacle(&self, bind: SocketAddr, error: &io::Error) -> Obstacle {
         let problem = format!("cannot listen on {bind}: {error}{}", ports::bind_advice(bind, error));
-        let permanent = |problem| Obstacle::Permanent(Failure::running(problem));
+        // The failure keeps the kind, so that the library can add its own advice.
+        let permanent = |problem: String| Obstacle::Permanent(io::Error::new(error.kind(), problem).into());
         match error.kind() {
             io::ErrorKind::AddrInUse if ports::is_held_by_connection(bind) => Obstacle::Temporary(problem),
             io::ErrorKind::AddrNotAvailable if self.listen.is_some() => permanent(format!(

@@ -21,6 +21,7 @@ use super::stream::Stream;
 use super::tcp::TcpStream;
 #[cfg(feature = "tls")]
 use super::tls::{ProvenKey, Tls};
+use super::violation::Violation;
 #[cfg(feature = "tls")]
 use crate::base::clock::entropy;
 use crate::identity::seed_list::{SeedEntry, parse_port, split_host_port};
@@ -226,7 +227,7 @@ impl Authenticator {
         &self,
         remote: Option<PublicKey>,
         message: Message,
-    ) -> Result<Message, String> {
+    ) -> Result<Message, Violation> {
         let (Some(keys), Some(key)) = (&self.0, remote) else { return Ok(message) };
         let message = with_run_id(message, key);
         let is_authentic = match &message {
@@ -249,7 +250,7 @@ impl Authenticator {
             | Message::ConfirmedRequest(_)
             | Message::ConfirmedAt { .. } => true,
         };
-        if is_authentic { Ok(message) } else { Err(crate::access::denials::WRONG_KEY.to_owned()) }
+        if is_authentic { Ok(message) } else { Err(Violation::WrongKey) }
     }
 }
 
@@ -321,7 +322,11 @@ impl Authenticator {
     }
 
     /// Accepts every message.
-    pub(super) fn verify_message(&self, _: Option<PublicKey>, message: Message) -> Result<Message, String> {
+    pub(super) fn verify_message(
+        &self,
+        _: Option<PublicKey>,
+        message: Message,
+    ) -> Result<Message, Violation> {
         Ok(message)
     }
 }

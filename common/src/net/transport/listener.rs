@@ -14,6 +14,7 @@ use super::auth::Authenticator;
 use super::connection::ConnectionWarnings;
 use super::stream::Stream;
 use super::tcp::{ACK_TIMEOUT, TcpListener, TcpStream, accept_once, notice_vanishing};
+use super::violation::Violation;
 use crate::Address;
 use crate::access::denials::Denial;
 use crate::base::clock::Clock;
@@ -105,7 +106,7 @@ pub async fn accept_and_report<A>(
                 Ok((Some(remote), Ok(Err(error)))) => handshake_mistake(&error).and_then(|cause| {
                     let remote = Address::to_string(&remote);
                     warnings.report(clock.now(), &remote, &cause);
-                    Some(denied?(Denial::of_connection(remote, cause)))
+                    Some(denied?(Denial::of_connection(remote, cause.to_string())))
                 }),
                 // The handshake timed out or was evicted, or the connection had already ended.
                 Ok(_) | Err(_) => None,
@@ -134,11 +135,11 @@ pub async fn accept_and_report<A>(
 
 /// Describes an inbound handshake that failed because of what the client sent. Returns `None` if the connection merely
 /// ended, as those of TCP health checks and cancelled probes do.
-fn handshake_mistake(error: &io::Error) -> Option<String> {
+fn handshake_mistake(error: &io::Error) -> Option<Violation> {
     match error.kind() {
-        io::ErrorKind::Unsupported => Some(error.to_string()),
+        io::ErrorKind::Unsupported => Some(Violation::NotTls(error.to_string())),
         io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => {
-            Some(format!("failed the TLS handshake ({error}); the cluster port does not serve HTTPS"))
+            Some(Violation::Handshake(error.to_string()))
         }
         _ => None,
     }

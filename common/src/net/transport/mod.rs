@@ -23,3 +23,4 @@ pub mod stream;
 pub mod tcp;
 #[cfg(feature = "tls")]
 mod tls;
+pub(super) mod violation;

@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::meter::Meter;
 use super::stream::WriteHalf;
+use super::violation::Violation;
 use crate::base::clock::Clock;
 use crate::base::limits::{BACKUP_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX};
 use crate::net::platform::SendQueue;
@@ -48,8 +49,8 @@ pub enum ConnectionEvent {
     Progress(Progress),
     /// Everything sent before [`Outbox::mark`] has been written.
     Drained,
-    /// The connection ended. The text describes the remote end's protocol violation, if there was one.
-    Ended(Option<String>),
+    /// The connection ended. It has the remote end's protocol violation, if there was one.
+    Ended(Option<Violation>),
 }
 
 /// An item in the queue from an [`Outbox`] to its writer task.

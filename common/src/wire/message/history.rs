@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{Cause, Revoked, Witness};
 use crate::base::limits::{CLAIM_BYTES_MAX, CLAIMS_MAX, INSTANCE_ID_BYTES_MAX};
 use crate::base::short_line::{is_short_line, short_line};
+use crate::state::pinned::ClaimKind;
 use crate::{Address, Certainty, Epoch, Health, MemberId, PublicKey, Timestamp, Version};
 
 /// The place of an entry in the log and in time.
@@ -311,13 +312,13 @@ impl Claims {
     pub const MEMBER: &str = "";
 
     /// The claim of a leader whose lease has ended.
-    pub const LEASE_LAPSED: &str = "its lease has run out";
+    pub const LEASE_LAPSED: &str = ClaimKind::LeaseLapsed.text();
 
     /// The claim of a candidate that the seeds have named before it had a lease. Its work has not started.
-    pub const NO_LEASE_YET: &str = "it has no lease yet";
+    pub const NO_LEASE_YET: &str = ClaimKind::NoLeaseYet.text();
 
     /// The claim of a member that gives up a shard or a leadership after the report of a failure.
-    pub const WORK_FAILED: &str = "its work has failed";
+    pub const WORK_FAILED: &str = ClaimKind::WorkFailed.text();
 
     /// Returns the claims that consist of one.
     pub fn single(subject: &str, text: &str) -> Self {

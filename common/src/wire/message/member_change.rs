@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::base::binary::to_bytes;
+use crate::state::pinned::{BEFORE_DRAIN_REASON, drain_reason};
 use crate::{Extensions, MemberId, Proof, PublicKey, Rejection, RunId, SecretKey, Timestamp, Token};
 
 /// Edits of a member's tags, by key. `None` removes the tag.
@@ -169,7 +170,11 @@ pub struct DrainCause {
 impl DrainCause {
     /// Joins the parts of a claim. The reason comes last, so it can neither imitate the requester nor push it out.
     pub fn claim(requester: &str, reason: &str) -> String {
-        if reason.is_empty() { requester.to_owned() } else { format!("{requester}: {reason}") }
+        if reason.is_empty() {
+            requester.to_owned()
+        } else {
+            format!("{requester}{BEFORE_DRAIN_REASON}{reason}")
+        }
     }
 
     /// Returns the operator's reason, if there is one.
@@ -179,6 +184,6 @@ impl DrainCause {
 
     /// Returns the reason in `claim`, if it has one.
     pub fn reason_in(claim: &str) -> Option<&str> {
-        claim.split_once(": ").map(|(_, reason)| reason)
+        drain_reason(claim)
     }
 }

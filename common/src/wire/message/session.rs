@@ -31,7 +31,7 @@ use super::{
     Capacity, Cause, ClusterId, CompactChange, Evidence, Failures, Joiner, JurorVote, Lease, LogPosition,
     MemberReport, OwnRequest, Relay, Revoked, SeedChange, SharedRoster, ViewDigest,
 };
-use crate::state::pinned::REJOIN_WARNING;
+use crate::state::pinned::is_rejoin_warning;
 use crate::state::record::{RecordAnswer, Refusals, Topic, TopicUpdate};
 use crate::state::shard_group::GroupSummary;
 use crate::{
@@ -578,7 +578,7 @@ pub struct SeedStatus {
 impl SeedStatus {
     /// Returns whether the seed's view is incomplete, because members are rejoining after a restore.
     pub fn is_in_rejoin_period(&self) -> bool {
-        self.warnings.iter().any(|(warning, _)| warning.starts_with(REJOIN_WARNING))
+        self.warnings.iter().any(|(warning, _)| is_rejoin_warning(warning))
     }
 }
 

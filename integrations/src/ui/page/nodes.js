@@ -42,7 +42,7 @@ export const isDown = ({ status, error }) => Boolean(error) && !status;
 const describeRole = (seed, { seeds, leader }) => {
   if (isDown(seed)) {
     const reason = seed.error.replace(`${seed.seed}: `, '');
-    return ['unhealthy', reason === 'no answer' ? 'does not answer' : `does not answer: ${reason}`];
+    return ['unhealthy', seed.timed_out ? 'does not answer' : `does not answer: ${reason}`];
   }
   if (!seed.status) return ['removed', 'unknown'];
   if (seed === seeds.waiting) return ['degraded', 'not in a cluster yet'];

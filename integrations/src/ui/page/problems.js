@@ -57,9 +57,12 @@ const showDetail = (problem, cluster) => {
   return rest ? note(userText(rest)) : null;
 };
 
+/** The `cause` of a problem for which the seeds have no evidence. The HTTP API fixes this value. */
+const CAUSE_UNKNOWN = 'cause unknown';
+
 /** Returns the cause of a problem, or null if the node states none. */
 const showCause = ({ cause }) =>
-  (cause ? make('p', { className: 'cause' }, /^cause\b/.test(cause) ? null : 'Likely cause: ', userText(cause)) : null);
+  (cause ? make('p', { className: 'cause' }, cause === CAUSE_UNKNOWN ? null : 'Likely cause: ', userText(cause)) : null);
 
 /** Turns each part between backticks into a `code` element. */
 const showCommands = (text) => escapeControls(text).split(/`([^`]+)`/).map((part, index) => (index % 2 ? make('code', {}, part) : part));

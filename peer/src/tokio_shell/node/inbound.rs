@@ -2,11 +2,11 @@
 
 use std::io;
 
-use coterie_common::access::denials::{Denial, WRONG_KEY};
+use coterie_common::access::denials::Denial;
 use coterie_common::base::limits::BROADCAST_BACKLOG_MAX;
 use coterie_common::net::limiter::{Limit, host_of};
 use coterie_common::net::resolve::prefetch_seeds;
-use coterie_common::net::{ConnectionEvent, Outbox, Stream, connection};
+use coterie_common::net::{ConnectionEvent, Outbox, Stream, Violation, connection};
 use coterie_common::wire::message::{CloseReason, LinkMessage, SessionMessage};
 use coterie_common::{Message, Token, Wire};
 
@@ -220,8 +220,8 @@ impl Node {
                 if let Some(error) = error {
                     self.core.count(Counter::ConnectionsBrokenOff);
                     self.connection_warnings.report(self.clock.now(), &remote, &error);
-                    if error == WRONG_KEY {
-                        self.record_denial(Denial::of_connection(remote, error));
+                    if error == Violation::WrongKey {
+                        self.record_denial(Denial::of_connection(remote, error.to_string()));
                     }
                 }
                 self.step(if has_timed_out {
@@ -246,7 +246,7 @@ impl Node {
             ConnectionEvent::Drained => {}
             ConnectionEvent::Ended(error) => {
                 self.sessions.remove(&seed);
-                let reason = error.unwrap_or_else(|| "closed the connection".to_owned());
+                let reason = Violation::describe_end(error);
                 self.step(Input::SessionDown { seed, reason });
             }
         }

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::history::{
-    Claims, EventCause, EventKind, HistoryEvent, MemberEvent, Moment, ShardsChange, UpdateKind,
+    EventCause, EventKind, HistoryEvent, MemberEvent, Moment, ShardsChange, UpdateKind,
 };
+use coterie_common::state::pinned::ClaimKind;
 use coterie_common::{Epoch, MemberId, Timestamp};
 
 /// The number of failures in a row from which the work keeps failing. It also applies to plain releases.
@@ -72,12 +73,13 @@ impl End {
     fn of(event: &HistoryEvent) -> (End, Option<MemberId>) {
         use MemberEvent::{Died, NoLease, Replaced};
         use UpdateKind::{Failed, Released};
-        let is_stated = event.claim.as_ref().is_some_and(|claim| claim.starts_with(Claims::WORK_FAILED));
+        let claim = event.claim.as_deref().and_then(ClaimKind::of);
+        let is_stated = claim == Some(ClaimKind::WorkFailed);
         // A released shard stays without an owner only if the member declines it, which it does after failures.
         let is_declined = matches!(event.kind, EventKind::Shards { change: ShardsChange::Unowned, .. });
         match event.cause {
             // In a new cluster, each candidate may be named once before its first lease arrives.
-            _ if event.claim.as_deref() == Some(Claims::NO_LEASE_YET) => (End::OnPurpose, None),
+            _ if claim == Some(ClaimKind::NoLeaseYet) => (End::OnPurpose, None),
             EventCause::Member(member, Died(..) | Replaced | NoLease) => (End::Loss(member), Some(member)),
             EventCause::Update(member, Failed) => (End::Failure, Some(member)),
             EventCause::Update(member, Released) if is_stated || is_declined => (End::Failure, Some(member)),
@@ -186,6 +188,7 @@ impl Work {
 
 #[cfg(test)]
 mod tests {
+    use coterie_common::history::Claims;
     use coterie_common::{Address, Incarnation};
 
     use super::*;

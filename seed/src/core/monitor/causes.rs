@@ -2,7 +2,8 @@
 
 use coterie_common::health::problems::{Problem, kinds};
 use coterie_common::health::wording::listed;
-use coterie_common::history::{Claims, EventCause, EventKind, InstanceChange, MemberEvent};
+use coterie_common::history::{EventCause, EventKind, InstanceChange, MemberEvent};
+use coterie_common::state::pinned::ClaimKind;
 use coterie_common::state::rendezvous::NAME_TAG;
 use coterie_common::state::shard_group::GroupSummary;
 use coterie_common::{Address, Certainty, Health, MemberId};
@@ -88,13 +89,13 @@ impl Evidence<'_> {
         join(holders.filter(is_idle).map(|member| self.of_member(member))).or_else(|| {
             let (member, cause, claim) = work?.last_failure.as_ref()?;
             let name = self.name(*member);
-            match (cause, claim.as_deref()) {
-                (EventCause::Member(_, MemberEvent::NoLease), _) | (_, Some(Claims::LEASE_LAPSED)) => {
+            match (cause, claim.as_deref().and_then(ClaimKind::of)) {
+                (EventCause::Member(_, MemberEvent::NoLease), _) | (_, Some(ClaimKind::LeaseLapsed)) => {
                     self.of_member(*member).or_else(|| Some(format!("{name} has lost its lease")))
                 }
                 (EventCause::Member(_, end), _) => self.of_end(*member, *end),
-                (_, claim) => {
-                    let claim = claim.filter(|it| *it != Claims::WORK_FAILED);
+                (_, kind) => {
+                    let claim = claim.as_ref().filter(|_| kind != Some(ClaimKind::WorkFailed));
                     let claim = claim.map_or_default(|it| format!(" ({it})"));
                     Some(format!("the program on {name} was the last to fail{claim}; read its errors"))
                 }

@@ -7,6 +7,7 @@ use coterie_common::health::problems::kinds::{self, Kind};
 use coterie_common::health::warnings::{Received, SEED_NOT_CONNECTED};
 use coterie_common::health::wording::{counted, listed, rough_duration};
 use coterie_common::history::SeedOutage;
+use coterie_common::state::pinned::without_advice;
 use coterie_common::wire::message::{Affected, Problem, SeedReport};
 use coterie_common::{Address, Epoch, MemberId, Tags, Timestamp, format_tags, majority};
 
@@ -144,7 +145,7 @@ pub(crate) fn of_reports(reports: &[&SeedReport]) -> Vec<Problem> {
         let phrase = ["keeps failing to join: ", "processes keep failing to join: "];
         let mut problem = of_members(&kinds::JOINS_FAILING, reason, joiners, phrase, text);
         // A rejection's advice belongs to the detail.
-        problem.summary.truncate(problem.summary.find("; ").unwrap_or(usize::MAX));
+        problem.summary.truncate(without_advice(&problem.summary).len());
         problem
     });
     let mut problems: Vec<_> = current.chain(former).chain(joins).collect();

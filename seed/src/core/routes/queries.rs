@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 
 use coterie_common::base::limits::{CONTENT_BYTES_MAX, VIA_BYTES_MAX};
-use coterie_common::health::warnings::Received;
 use coterie_common::wire::message::{
     CloseReason, Evidence, ForwardedRequest, Outages, SeedChange, SeedFinding, SeedId, SeedMetrics,
     SeedStatus, SessionMessage, Vote,
@@ -246,7 +245,7 @@ impl Seed {
         // A new seed counts only when the change is complete. Until then, the former voters still need their own majority.
         let votes = |seed: &SeedId| registry.voter_sets().iter().all(|set| set.contains(seed));
         let voters: BTreeSet<SeedId> = registry.voters().into_iter().filter(votes).collect();
-        let warnings = self.cx.warnings.active(now, Role::Seed).chain(self.rejoin_warning());
+        let warnings = self.cx.warnings.for_status(now).chain(self.rejoin_warning());
         SeedStatus {
             seed: leadership.name(registry, leadership.me()),
             cluster: leadership.cluster(),
@@ -273,7 +272,7 @@ impl Seed {
                 clock: self.cx.wall_time(now),
             },
             stale_for: leadership.unready_for(now, registry),
-            warnings: warnings.map(|(text, time)| (Received::new(&text).status_text(), time)).collect(),
+            warnings: warnings.collect(),
         }
     }
 }

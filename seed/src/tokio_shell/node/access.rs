@@ -9,6 +9,7 @@
 
 use coterie_common::base::clock::wall;
 use coterie_common::history::Actor;
+use coterie_common::state::pinned::NEEDS_CREDENTIAL;
 use coterie_common::wire::message::{
     Class, Credentials, ExitMessage, Joiner, OperatorMessage, ProblemMessage, SessionMessage,
 };
@@ -27,10 +28,6 @@ const FROM_HOST: &str = "this seed's --changes-from setting does not allow this 
 const NEEDS_KEY: &str = "in a secure cluster this request needs the key of the seed that receives it; run \
                          coterie on that seed's host, with --key-file if the key is not in the current \
                          directory or beside the seed list";
-
-/// The reason for rejecting a read from a connection without a credential.
-const NEEDS_CREDENTIAL: &str =
-    "this cluster is secure, so a request needs a token (--token-file) or a seed's key (--key-file)";
 
 /// The end of the reason for rejecting a broadcast with a token that cannot join.
 const CANNOT_BROADCAST: &str = "so it cannot broadcast; use a join token or a seed's key";

@@ -1,9 +1,9 @@
 //! Dispatches a seed's inbound events: Raft's requests and notices, task results and messages.
 
-use coterie_common::access::denials::{Denial, WRONG_KEY};
+use coterie_common::access::denials::Denial;
 use coterie_common::base::clock::wall;
 use coterie_common::net::limiter::{Limit, host_of};
-use coterie_common::net::{ConnectionEvent, Failure, Stream};
+use coterie_common::net::{ConnectionEvent, Failure, Stream, Violation};
 use coterie_common::wire::message::{CloseReason, MeshMessage, OperatorMessage, SessionMessage};
 use coterie_common::{Message, VersionRange, Wire};
 
@@ -175,11 +175,11 @@ impl Node {
                     let remote = self.connections.get(id).map(|connection| connection.outbox.remote());
                     let remote = remote.unwrap_or_default();
                     self.warnings.connections.report(self.clock.now(), &remote, &error);
-                    if error == WRONG_KEY {
-                        self.record_denial(Denial::of_connection(remote, error.clone()));
+                    if error == Violation::WrongKey {
+                        self.record_denial(Denial::of_connection(remote, error.to_string()));
                     }
                     if let Some(ConnectionKind::MeshOut(seed)) = self.connections.get(id).map(|c| c.kind) {
-                        self.set_connection_warning(seed, Some(error));
+                        self.set_connection_warning(seed, Some(error.to_string()));
                     }
                 } else if let Some(connection) = self.connections.get(id)
                     && let ConnectionKind::MeshOut(seed) = connection.kind

@@ -26,6 +26,7 @@ pub use self::warnings::ConnectionWarnings;
 use super::auth::Authenticator;
 use super::outbox::{ConnectionEvent, Outbox, Recall, write};
 use super::stream::{Detached, ReadHalf, Stream};
+use super::violation::Violation;
 use crate::base::limits::{FIRST_FRAME_TIME_MAX, LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::wire::codec::{self, Decoded};
 use crate::wire::compression::expand;
@@ -43,9 +44,6 @@ const INBOX_BYTES: usize = 4 << 20;
 
 /// How long to discard input after closing, so that the remote end reads the last frame instead of a reset.
 const LINGER: Duration = Duration::from_millis(500);
-
-/// The error of a connection on which the remote end sent nothing at all.
-const NO_MESSAGE: &str = "sent no message in time";
 
 /// A Raft connection that moves to another Tokio runtime with its buffered input. The inbox that it leaves receives
 /// [`ConnectionEvent::Ended`].
@@ -248,8 +246,8 @@ impl<K: Copy> Reader<K> {
         inbox.send(key, ConnectionEvent::Ended(end.err()), 0).await;
     }
 
-    /// Reads until the connection ends, or until a `LogHello` requests a handover. An error is a protocol violation.
-    async fn read_frames(&mut self) -> Result<Option<LogHello>, String> {
+    /// Reads until the connection ends, or until a `LogHello` requests a handover.
+    async fn read_frames(&mut self) -> Result<Option<LogHello>, Violation> {
         let mut reassembler =
             Reassembler::new(if self.is_to_seed { LARGE_MESSAGE_BYTES_MAX } else { MESSAGE_BYTES_MAX });
         // This timer limits the wait for the start of the first message. `arrival` limits the rest.
@@ -259,11 +257,15 @@ impl<K: Copy> Reader<K> {
         let mut decoder = codec::Decoder::new(self.inbox.seed_queues.is_some());
         loop {
             // Decode buffered frames first, because a resumed connection may already have some.
-            while let Some(payload) = self.frames.next_frame().map_err(|e| e.to_string())? {
-                let Some(payload) = reassembler.push(payload).map_err(|e| e.to_string())? else { continue };
-                let payload =
-                    if self.is_to_seed { expand(payload).map_err(|e| e.to_string())? } else { payload };
-                let Decoded { wire, message } = decoder.decode(&payload).map_err(|e| e.to_string())?;
+            while let Some(payload) = self.frames.next_frame()? {
+                let whole = reassembler.push(payload).map_err(|e| Violation::TooLong(e.to_string()))?;
+                let Some(payload) = whole else { continue };
+                let payload = if self.is_to_seed {
+                    expand(payload).map_err(|e| Violation::Undecodable(e.to_string()))?
+                } else {
+                    payload
+                };
+                let Decoded { wire, message } = decoder.decode(&payload)?;
                 let message = message.map(|it| self.auth.verify_message(self.remote_key, it)).transpose()?;
                 if self.is_new
                     && versions.is_none()
@@ -303,7 +305,7 @@ impl<K: Copy> Reader<K> {
             self.frames.buffer().reserve(READ_BYTES);
             let read = tokio::select! {
                 read = self.arrival.read(&mut self.read, self.frames.buffer(), is_inside) => read,
-                () = expire(&mut limit) => return Err(NO_MESSAGE.to_owned()),
+                () = expire(&mut limit) => return Err(Violation::NoMessage),
             };
             if matches!(read, Read::TooSlow | Read::TimedOut) {
                 self.timed_out.store(true, Ordering::Relaxed);
@@ -313,7 +315,7 @@ impl<K: Copy> Reader<K> {
                 Read::Progress(progress) => {
                     let _ = self.inbox.usual.try_send((self.key, ConnectionEvent::Progress(progress)));
                 }
-                Read::TooSlow => return Err("did not finish sending a message in time".to_owned()),
+                Read::TooSlow => return Err(Violation::TooSlow),
                 Read::Ended | Read::TimedOut => return Ok(None),
             }
         }
@@ -393,7 +395,7 @@ mod tests {
             match next_event(&mut events).await.unwrap().1 {
                 ConnectionEvent::Message { .. } => assert!(is_accepted),
                 ConnectionEvent::Ended(reason) => {
-                    assert!(!is_accepted && reason.unwrap().contains(&bytes.to_string()));
+                    assert!(!is_accepted && reason.unwrap().to_string().contains(&bytes.to_string()));
                 }
                 other => panic!("unexpected {other:?}"),
             }
@@ -591,7 +593,7 @@ mod tests {
         let Some(((), ConnectionEvent::Ended(Some(reason)))) = next_event(&mut events).await else {
             panic!("expected the connection to end")
         };
-        assert_eq!(reason, "sent no message in time");
+        assert_eq!(reason, Violation::NoMessage);
     }
 
     /// Each fragment is a complete frame, so the timeout must apply to the whole message.
@@ -606,7 +608,7 @@ mod tests {
         let Some(((), ConnectionEvent::Ended(Some(reason)))) = next_event(&mut events).await else {
             panic!("expected the connection to end")
         };
-        assert_eq!(reason, "did not finish sending a message in time");
+        assert_eq!(reason, Violation::TooSlow);
     }
 
     #[tokio::test(start_paused = true)]

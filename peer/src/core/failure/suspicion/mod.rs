@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::{JURY_MAX, SUSPICIONS_MAX};
+use coterie_common::state::pinned::is_return_from_pause;
 use coterie_common::wire::message::{Cause, DeathReport, LinkMessage};
 use coterie_common::{
     Address, EventLine, Finding, Instant, MemberId, Message, RejectReason, Rejection, Wire,
@@ -412,7 +413,7 @@ impl FailureDetection {
         }
         match rejection.reason {
             // The report was right. Neither a cool-down nor the late pongs may delay the report of the next pause.
-            RejectReason::Alive if *rejection == Rejection::returned_from_pause() => {
+            RejectReason::Alive if is_return_from_pause(&rejection.detail) => {
                 if let Some(link) = overlay.link_with(dead.address) {
                     self.links.measure_again(cx, link);
                 }

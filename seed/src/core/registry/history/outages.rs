@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use coterie_common::history::{
-    Claims, ClusterEvent, EventCause, EventKind, HistoryEvent, HistoryPart, MemberEvent, UpdateKind,
+    ClusterEvent, EventCause, EventKind, HistoryEvent, HistoryPart, MemberEvent, UpdateKind,
 };
+use coterie_common::state::pinned::ClaimKind;
 use coterie_common::wire::codec::from_bytes;
 use coterie_common::{MemberId, Timestamp};
 
@@ -86,9 +87,10 @@ fn attribute(
 ) {
     for (_, event) in part.events.iter_mut().filter(|(moment, _)| covers(moment.at)) {
         let (member, may_be_lapse) = match event.cause {
-            EventCause::Update(member, UpdateKind::Failed) => {
-                (member, event.claim.as_ref().map_or(is_long, |it| it == Claims::LEASE_LAPSED))
-            }
+            EventCause::Update(member, UpdateKind::Failed) => (
+                member,
+                event.claim.as_ref().map_or(is_long, |it| ClaimKind::of(it) == Some(ClaimKind::LeaseLapsed)),
+            ),
             EventCause::Member(member, MemberEvent::NoLease)
             | EventCause::Outage(member, ..)
             | EventCause::LeasesStopped(member, _) => (member, is_long),

@@ -8,7 +8,7 @@ use coterie_common::base::limits::{
     ALL_CANDIDACIES_MAX, ALL_GROUP_SHARDS_MAX, EMPTY_GROUP_KEPT_FOR, SHARD_GROUPS_MAX,
 };
 use coterie_common::history::{ShardsChange, UpdateKind};
-use coterie_common::state::pinned::STORED_COUNT_ADVICE;
+use coterie_common::state::pinned::{STORED_COUNT_ADVICE, count_refusal};
 use coterie_common::state::record::{Record, Refusals, TopicChanges};
 use coterie_common::state::rendezvous::member_hash;
 use coterie_common::state::shard_group::{Candidacy, CandidateId, GroupSummary, ShardChanges, ShardTable};
@@ -289,9 +289,9 @@ impl ShardGroups {
         };
         let refused =
             self.listed_by(member).filter_map(|(id, group)| Some((id.number, group.clone().err()?)));
-        let reworded = |stored: Rejection| Rejection {
-            detail: stored.detail.replace(STORED_COUNT_ADVICE, COUNT_ADVICE),
-            reason: stored.reason,
+        let reworded = |stored: Rejection| match count_refusal(&stored.detail) {
+            Some(cause) => Rejection::new(stored.reason, format!("{cause}{COUNT_ADVICE}")),
+            None => stored,
         };
         refused
             .map(|(number, stored)| (number, beyond_scope(number).unwrap_or_else(|| reworded(stored))))
