@@ -65,7 +65,10 @@ pub use metrics::common_metric_catalog;
 pub use node::{KnownTopic, NodeApi};
 pub use node_future::NodeFuture;
 pub use options::IntegrationArgs;
-pub use registrations::{InstanceHost, Registrations, RegistrationsFile, ServicesDirectory};
+pub use registrations::{
+    ConfiguredService, InstanceHost, Registrations, RegistrationsFile, ServicesDirectory, ShortCheck,
+    parse_check_time,
+};
 pub use runtime::Integrations;
 pub use seed_topics::SeedTopics;
 pub use versions::{BuildJson, NodeBuild, SurveyScope, VersionSurvey};

@@ -2,8 +2,7 @@
 //!
 //! - [`child`] runs the command of `coterie lead` or of `peer -- COMMAND`, and those of health checks.
 //! - [`shell_command`] starts the short commands of hooks, which may leave a daemon.
-//! - [`HealthCheck`] probes a service, and [`HealthTracker`] turns the results into its health.
-//! - [`NetworkCheck`] is a TCP or HTTP check with further options, for registered instances.
+//! - [`Target`] is what a health check tests, and [`Scheduler`] repeats the test and turns the results into a health.
 
 mod checks;
 pub mod child;
@@ -12,6 +11,6 @@ pub mod shell_command;
 #[doc(hidden)]
 pub use checks::fuzz;
 pub use checks::{
-    CheckFailure, CheckTarget, FailureKind, HealthChange, HealthCheck, HealthTracker, HttpRequest,
-    NetworkCheck, Outcome, Probed, Schedule, TlsOptions, parse_check_time, run_script, spawn_checks_thread,
+    CheckFailure, FailureKind, HttpRequest, NetworkCheck, Outcome, Schedule, Scheduler, Target, TlsOptions,
+    spawn_checks_thread,
 };

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use clap::{Args, value_parser};
 use coterie_common::net::options::parse_duration;
-use coterie_supervision::{HealthCheck, parse_check_time};
+use coterie_integrations::{ShortCheck, parse_check_time};
+use coterie_supervision::Target;
 
 /// The options of the check. The variables differ from a peer's, because the command inherits them and may be a peer.
 #[derive(Args, Clone, Debug)]
@@ -12,10 +13,11 @@ use coterie_supervision::{HealthCheck, parse_check_time};
 pub(super) struct HealthArgs {
     /// Check the running command, and stop it and resign if the check keeps failing [example: http://127.0.0.1:8000/up]
     ///
-    /// CHECK is `tcp://HOST:PORT`, `http://HOST:PORT/PATH`, `https://HOST:PORT/PATH` or `cmd:COMMAND`.
+    /// CHECK is `tcp://HOST:PORT`, `http://HOST:PORT/PATH`, `https://HOST:PORT/PATH` or `cmd:COMMAND`. The certificate of an
+    /// `https` URL is not verified.
     #[arg(long, value_name = "CHECK", env = "COTERIE_LEAD_HEALTH_CHECK", value_parser = parse_check)]
     #[arg(help_heading = "Services")]
-    health_check: Option<HealthCheck>,
+    health_check: Option<Target>,
 
     /// Time from the end of one check to the start of the next, from 10ms to 1h
     #[arg(long, value_name = "TIME", default_value = "2s", env = "COTERIE_LEAD_HEALTH_INTERVAL", value_parser = parse_check_time)]
@@ -38,14 +40,8 @@ pub(super) struct HealthArgs {
     health_start_period: Duration,
 }
 
-fn parse_check(text: &str) -> Result<HealthCheck, String> {
-    let check: HealthCheck = text.parse()?;
-    if check.needs_service() {
-        return Err(
-            "the command has no advertised address; name one, as in http://127.0.0.1:8000/up".to_owned()
-        );
-    }
-    Ok(check)
+fn parse_check(text: &str) -> Result<Target, String> {
+    text.parse::<ShortCheck>()?.target()
 }
 
 #[cfg(unix)]
@@ -56,19 +52,19 @@ impl HealthArgs {
 
     /// Checks a command that has just started, until it counts as failed. Returns the last failure.
     pub(super) async fn wait_for_failure(self) -> coterie_supervision::CheckFailure {
-        let Some(check) = self.health_check else { return std::future::pending().await };
-        let clock = coterie_common::base::clock::Clock::start();
-        let mut counts_from = clock.now() + self.health_start_period;
-        let mut failures = 0;
+        use coterie_supervision::{Schedule, Scheduler};
+        let Some(target) = self.health_check else { return std::future::pending().await };
+        let (interval, timeout, fall) = (self.health_interval, self.health_timeout, self.health_fall);
+        let schedule = Schedule { interval, timeout, rise: 1, fall, degraded_fall: fall };
+        let mut scheduler = Scheduler::with_start_period(schedule, self.health_start_period);
         loop {
-            // The check names its own target, so it ignores the address of a service.
-            match check.run(([0, 0, 0, 0], 0).into(), self.health_timeout).await {
-                Ok(()) => (failures, counts_from) = (0, clock.now()),
-                Err(_) if clock.now() < counts_from => {}
-                Err(failure) if failures + 1 >= self.health_fall => return failure,
-                Err(_) => failures += 1,
+            let result = target.run(timeout).await;
+            if scheduler.handle_result(target.health_of(&result), false).new_hold.is_some()
+                && let Err(failure) = result
+            {
+                return failure;
             }
-            tokio::time::sleep(self.health_interval).await;
+            scheduler.wait().await;
         }
     }
 }

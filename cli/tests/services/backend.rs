@@ -11,7 +11,8 @@ use crate::common::DEADLINE;
 /// The status that makes the server's thread end.
 const STOP: u16 = 0;
 
-/// Answers `GET /up` with the chosen status, and anything else with 404. Dropping it closes the port.
+/// Answers `GET /up` with the chosen status, and anything else with 404. Each answer has the `Location` of
+/// another path. Dropping it closes the port.
 pub(crate) struct Backend {
     pub(crate) address: SocketAddr,
     status: Arc<AtomicU16>,
@@ -36,7 +37,8 @@ impl Backend {
                     status if is_expected => status,
                     _ => 404,
                 };
-                let _ = write!(stream, "HTTP/1.1 {status} Test\r\nContent-Length: 2\r\n\r\nok");
+                let headers = "Location: /other\r\nContent-Length: 2";
+                let _ = write!(stream, "HTTP/1.1 {status} Test\r\n{headers}\r\n\r\nok");
             }
         });
         Backend { address, status, thread: Some(thread) }

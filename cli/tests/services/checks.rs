@@ -1,10 +1,11 @@
 //! Tests of `--service` and `--health-check`.
 
 use coterie_common::base::limits::SERVICES_PER_MEMBER_MAX;
+use serde_json::json;
 
 use super::backend::Backend;
 use super::{add_peer, assert_fails, instance, seeds, stdout, wait_for_health};
-use crate::common::http::{get, http_address};
+use crate::common::http::{get, http_address, http_request, json};
 use crate::common::{ClusterLogs, TestCluster, command, run, wait_until};
 
 /// Checks often. The timeout is long, so that a busy machine fails no check.
@@ -61,6 +62,61 @@ fn http_and_tcp_checks_follow_their_backends_without_a_death() {
     }
     assert_eq!(&instance(&cluster, "web")["incarnation"], incarnation);
     assert!(!cluster.seen.iter().any(|(_, e)| e.event.starts_with("DEAD")));
+}
+
+/// `plain` is an advertisement, `detailed` is an instance of `--service` with an attribute, and `api` is a registration.
+#[test]
+fn option_and_registration_give_one_url_the_same_results_and_events() {
+    let mut cluster = seeds(1, &[]);
+    let backend = Backend::start(cluster.ip, 302);
+    let url = format!("http://{}/up", backend.address);
+    let checks = format!("--health-check=plain={url},detailed={url}");
+    let peer =
+        add_peer(&mut cluster, &[&["--service=plain:9,detailed:9,tag=a", &checks], &OFTEN[..]].concat());
+    let at = http_address(&cluster, peer);
+    let register = |id: &str| {
+        let body =
+            json!({"service": "api", "checks": [{"http": url, "interval": "100ms", "timeout": "20s"}]});
+        http_request(at, &format!("PUT /v1/registrations/{id} HTTP/1.1"), &body.to_string()).0
+    };
+    assert_eq!((register("api"), register("plain")), (204, 409));
+    assert_eq!(json(at, "/v1/registrations").as_array().unwrap().len(), 1);
+
+    let ids = ["plain", "detailed", "api"];
+    let redirect = "302 Test; this check follows no redirect";
+    for (status, health, answer) in [
+        (302, "unhealthy", redirect),
+        (200, "healthy", "200 Test"),
+        (429, "degraded", "429 Test"),
+        (503, "unhealthy", "503 Test"),
+    ] {
+        backend.set_status(status);
+        let output = format!("{}: answered {answer}", backend.address);
+        for id in ids {
+            cluster.wait_for(&format!("{status} for {id}"), 0, &[peer], |_, e| {
+                e.event == "INSTANCE_CHECK" && e.get("instance") == id && e.line.contains(&output)
+            });
+            let check = &json(at, &format!("/v1/registrations/{id}"))["checks"][0];
+            assert_eq!((&check["health"], &check["output"]), (&json!(health), &json!(output)), "{id}");
+            // An advertisement has no degraded state.
+            let published = if id == "plain" && status == 429 { "healthy" } else { health };
+            wait_until(&format!("{id} to be {published}"), || instance(&cluster, id)["health"] == published);
+        }
+    }
+    for id in ids {
+        cluster.wait_for(&format!("the failure of {id}"), 0, &[peer], |_, e| {
+            e.event == "SERVICE_UNHEALTHY" && e.get("instance") == id
+        });
+        let check = format!("{id}:1");
+        let own = cluster.seen.iter().filter(|(_, e)| e.get("check") == check);
+        let (failures, changes): (Vec<_>, Vec<_>) =
+            own.map(|(_, e)| e).partition(|e| e.event == "CHECK_FAILED");
+        assert!(failures[0].line.contains(redirect), "{failures:?}");
+        let changes: Vec<_> = changes.iter().map(|e| format!("{} {}", e.event, e.get("health"))).collect();
+        let expected = "INSTANCE_CHECK unhealthy,INSTANCE_CHECK healthy,SERVICE_HEALTHY ,INSTANCE_CHECK degraded,\
+                        INSTANCE_CHECK unhealthy,SERVICE_UNHEALTHY ";
+        assert_eq!(changes.join(","), expected, "{id}");
+    }
 }
 
 #[test]

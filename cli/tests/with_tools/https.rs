@@ -11,7 +11,7 @@ use coterie_local_cluster::NodeProcess;
 use serde_json::json;
 
 use crate::backend::Backend;
-use crate::common::http::{get, http_address};
+use crate::common::http::{get, http_address, http_request, json};
 use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, command, run, unique_ip, wait_until};
 use crate::tool;
 
@@ -254,8 +254,9 @@ fn https_check_accepts_any_certificate_and_reads_the_status() {
     let checks = format!("up=https://{server}/health,absent=https://{server}/absent,plain=https:/up");
     let services = format!("up:9,absent:9,plain:{}", plain.at.port());
     // The long timeout keeps a busy machine from failing a check.
-    let options =
-        format!("--messages 0 {timeouts} --service {services} --health-check {checks} --health-timeout 20s");
+    let options = format!(
+        "--http 0 --messages 0 {timeouts} --service {services} --health-check {checks} --health-timeout 20s"
+    );
     cluster.cluster.layout.peer_args = options.split(' ').map(str::to_owned).collect();
     let peer = cluster.add_peer();
     let query = ["services", "up", "--format", "json", "--seed", &cluster.address(0).to_string()];
@@ -267,6 +268,30 @@ fn https_check_accepts_any_certificate_and_reads_the_status() {
         cluster.wait_for(&format!("the failure of {service}"), 0, &[peer], |_, e| {
             e.event == "CHECK_FAILED" && e.get("service") == service && e.line.contains(reason)
         });
+    }
+
+    // The option writes the check of the first registration. The second one verifies the certificate.
+    let at = http_address(&cluster, peer);
+    for (id, skips) in [("skipping", true), ("verifying", false)] {
+        let check =
+            json!({"http": format!("https://{server}/health"), "tls_skip_verify": skips, "timeout": "20s"});
+        let body = json!({"service": id, "checks": [check]}).to_string();
+        assert_eq!(http_request(at, &format!("PUT /v1/registrations/{id} HTTP/1.1"), &body).0, 204);
+    }
+    for (id, health, logged) in
+        [("up", "healthy", "true"), ("skipping", "healthy", "true"), ("verifying", "unhealthy", "")]
+    {
+        cluster.wait_for(&format!("the result of {id}"), 0, &[peer], |_, e| {
+            e.event == "INSTANCE_CHECK"
+                && [e.get("instance"), e.get("health"), e.get("tls_skip_verify")] == [id, health, logged]
+        });
+        let check = &json(at, &format!("/v1/registrations/{id}"))["checks"][0];
+        assert_eq!(
+            (&check["health"], &check["tls_skip_verify"]),
+            (&json!(health), &json!(logged == "true")),
+            "{id}"
+        );
+        assert_eq!(check["output"].as_str().unwrap().contains("certificate"), id == "verifying", "{check}");
     }
 }
 

@@ -63,8 +63,10 @@ struct RegisteredCheckJson {
     name: String,
     /// A description for people.
     notes: String,
-    /// `ttl`, `http`, `tcp`, `grpc` or `script`.
+    /// `ttl`, `http`, `tcp`, `grpc`, `script` or `command`.
     kind: &'static str,
+    /// Whether the check accepts any certificate. It is true for each HTTPS check of `--health-check`.
+    tls_skip_verify: bool,
     /// The health of the check.
     #[schema(value_type = HealthJson)]
     health: Health,
@@ -80,6 +82,7 @@ impl From<Registration> for RegistrationJson {
             name: check.definition.name.clone(),
             notes: check.definition.notes.clone(),
             kind: check.kind(),
+            tls_skip_verify: check.definition.tls_skip_verify,
             health: check.health,
             output: check.output,
         };
@@ -168,6 +171,8 @@ pub(crate) async fn registrations(
 }
 
 /// Get one registration, with the results of its checks
+///
+/// The ID can also be that of an instance of `--service`, which no request can change.
 #[utoipa::path(
     get,
     path = "/v1/registrations/{id}",
@@ -178,7 +183,7 @@ pub(crate) async fn registration(
     State(shared): State<HttpState>,
     id: Id,
 ) -> Result<Json<RegistrationJson>, Problem> {
-    Ok(Json(store(&shared)?.get(&Instance(id?.0))?.into()))
+    Ok(Json(store(&shared)?.find(&Instance(id?.0))?.into()))
 }
 
 /// Register an instance

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coterie_common::base::limits::{CHECK_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_OUTPUT_BYTES_MAX};
 use coterie_common::{Health, Instant, Timestamp, health_reason};
-use coterie_supervision::{FailureKind, HttpRequest, NetworkCheck, Schedule, TlsOptions};
+use coterie_supervision::{FailureKind, HttpRequest, NetworkCheck, Schedule, Target, TlsOptions};
 
 use super::definition::{CheckDefinition, Time};
 use super::file::SavedReport;
@@ -27,20 +27,11 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const RISE: u32 = 2;
 const FALL: u32 = 2;
 
-/// What a probe tests.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Target {
-    Network(Box<NetworkCheck>),
-    /// A program and its arguments.
-    Script(Vec<String>),
-}
-
 /// A check that the peer runs itself.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Probe {
     pub(super) target: Target,
     pub(super) schedule: Schedule,
-    pub(super) degraded_fall: u32,
 }
 
 /// Why a check has its health. Unlike the output, it quotes nothing from the service, so all teams may read it.
@@ -65,6 +56,8 @@ pub(super) struct CheckResult {
     pub(super) has_failed: bool,
     pub(super) output: String,
     pub(super) cause: Cause,
+    /// The hold for flapping that begins with this result.
+    pub(super) hold: Duration,
 }
 
 impl CheckResult {
@@ -75,6 +68,7 @@ impl CheckResult {
             has_failed: health == Health::Unhealthy,
             output: output.into(),
             cause: Cause::Report,
+            hold: Duration::ZERO,
         }
     }
 }
@@ -91,6 +85,8 @@ pub(crate) struct Check {
     pub(crate) output: String,
     /// The cause of the last change of `health`. Later results leave it alone, so they cause no update.
     cause: Cause,
+    /// The hold for flapping that began with the last result.
+    pub(super) hold: Duration,
     /// `None` for a TTL check.
     pub(super) probe: Option<Arc<Probe>>,
     /// Identifies the task that runs `probe`. A changed probe gets a new number.
@@ -107,9 +103,13 @@ pub(crate) struct Check {
 impl Check {
     /// Validates a definition that has an ID.
     pub(super) fn new(mut definition: CheckDefinition, serial: u64, now: Instant) -> Result<Self, String> {
-        check_size(&definition)?;
-        let probe =
-            parse_probe(&definition).map_err(|error| format!("check {:?}: {error}", definition.id))?;
+        let invalid = |error| format!("check {:?}: {error}", definition.id);
+        // These limits protect the peer from its clients. The options have their own.
+        if !definition.is_configured {
+            check_size(&definition)?;
+            check_ranges(&definition).map_err(invalid)?;
+        }
+        let probe = parse_probe(&definition).map_err(invalid)?;
         let health = definition.initial_health.take().unwrap_or(Health::Unhealthy);
         definition.is_consul_request = false;
         Ok(Check {
@@ -120,6 +120,7 @@ impl Check {
             definition: Arc::new(definition),
             output: String::new(),
             cause: Cause::NoResult,
+            hold: Duration::ZERO,
             probe: probe.map(Arc::new),
             serial,
             registered_at: now,
@@ -131,15 +132,21 @@ impl Check {
         &self.definition.id
     }
 
-    /// Returns `ttl`, `http`, `tcp`, `grpc` or `script`.
+    /// Returns `ttl`, `http`, `tcp`, `grpc`, `script` or `command`.
     pub(crate) fn kind(&self) -> &'static str {
         match &*self.definition {
             CheckDefinition { http: Some(_), .. } => "http",
             CheckDefinition { tcp: Some(_), .. } => "tcp",
             CheckDefinition { grpc: Some(_), .. } => "grpc",
             CheckDefinition { ttl: Some(_), .. } => "ttl",
+            CheckDefinition { command: Some(_), .. } => "command",
             CheckDefinition { .. } => "script",
         }
+    }
+
+    /// Returns whether a probe or a report has given a result.
+    pub(super) fn has_result(&self) -> bool {
+        self.cause != Cause::NoResult
     }
 
     /// Returns the reason of an instance that is not healthy because of this check.
@@ -159,6 +166,8 @@ impl Check {
         };
         let name = Some(self.definition.name.as_str()).filter(|name| !name.contains(':'));
         let name = name.into_iter().chain([self.id()]).find(is_plain);
+        // The ID of an option's check is generated, and says less than its kind.
+        let name = name.filter(|_| !self.definition.is_configured);
         health_reason(&name.map_or_else(|| format!("{} check", self.kind()), str::to_owned), &result)
     }
 
@@ -191,7 +200,7 @@ impl Check {
 
     /// Records a result. A long output is cut off.
     pub(super) fn set_result(&mut self, now: Instant, result: &CheckResult) {
-        let CheckResult { health, measured, has_failed, output, cause } = result;
+        let CheckResult { health, measured, has_failed, output, cause, hold } = result;
         if matches!(self.cause, Cause::NoResult | Cause::Starting) {
             self.cause =
                 if *cause == Cause::Probe(FailureKind::NoConnection) { Cause::Starting } else { *cause };
@@ -200,7 +209,7 @@ impl Check {
         }
         let since = self.failing_since.unwrap_or(now).min(now);
         self.failing_since = (*has_failed && *health == Health::Unhealthy).then_some(since);
-        (self.health, self.measured) = (*health, *measured);
+        (self.health, self.measured, self.hold) = (*health, *measured, *hold);
         output[..output.floor_char_boundary(CHECK_OUTPUT_BYTES_MAX)].clone_into(&mut self.output);
         self.restart_ttl(now);
     }
@@ -272,11 +281,23 @@ fn check_size(definition: &CheckDefinition) -> Result<(), String> {
 
 /// Validates the options, and returns the probe unless it is a TTL check.
 fn parse_probe(check: &CheckDefinition) -> Result<Option<Probe>, String> {
-    check_ranges(check)?;
+    let fall = check.fall.unwrap_or(FALL);
+    let schedule = Schedule {
+        interval: check.interval.map_or(INTERVAL, |time| time.0),
+        timeout: check.timeout.map_or(TIMEOUT, |time| time.0),
+        rise: check.rise.unwrap_or(RISE),
+        fall,
+        degraded_fall: check.degraded_fall.unwrap_or(fall),
+    };
+    Ok(parse_target(check)?.map(|target| Probe { target, schedule }))
+}
+
+/// Validates the options, and returns what the check tests unless it is a TTL check.
+pub(super) fn parse_target(check: &CheckDefinition) -> Result<Option<Target>, String> {
     let tls = TlsOptions { is_verified: !check.tls_skip_verify, server_name: check.tls_server_name.clone() };
     let network = match (check.ttl, &check.http, &check.tcp, &check.grpc) {
         (Some(_), None, None, None) => None,
-        (None, None, None, None) if !check.script.is_empty() => None,
+        (None, None, None, None) if !check.script.is_empty() || check.command.is_some() => None,
         (None, Some(url), None, None) => {
             let request = HttpRequest {
                 method: check.method.clone().unwrap_or_else(|| "GET".to_owned()),
@@ -291,18 +312,8 @@ fn parse_probe(check: &CheckDefinition) -> Result<Option<Probe>, String> {
         _ => return Err("a check needs exactly one of ttl, http, tcp and grpc".to_owned()),
     };
     check_options_apply(check)?;
-    let fall = check.fall.unwrap_or(FALL);
     let script = (!check.script.is_empty()).then(|| Target::Script(check.script.clone()));
-    Ok(network.map(Box::new).map(Target::Network).or(script).map(|target| Probe {
-        target,
-        schedule: Schedule {
-            interval: check.interval.map_or(INTERVAL, |time| time.0),
-            timeout: check.timeout.map_or(TIMEOUT, |time| time.0),
-            rise: check.rise.unwrap_or(RISE),
-            fall,
-        },
-        degraded_fall: check.degraded_fall.unwrap_or(fall),
-    }))
+    Ok(network.map(Box::new).map(Target::Network).or(script).or(check.command.clone().map(Target::Command)))
 }
 
 fn check_ranges(check: &CheckDefinition) -> Result<(), String> {

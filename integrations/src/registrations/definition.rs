@@ -137,6 +137,12 @@ pub(crate) struct CheckDefinition {
     /// The program and the arguments of a script check. Neither a request nor the registrations file can set them.
     #[serde(skip)]
     pub(crate) script: Vec<String>,
+    /// The shell command of `--health-check`. Neither a request nor a file can set it.
+    #[serde(skip)]
+    pub(crate) command: Option<String>,
+    /// Whether `--health-check` has written this check.
+    #[serde(skip)]
+    pub(crate) is_configured: bool,
     /// The ID that Consul would give this TTL check of a file, if that differs. Reports can use it.
     #[serde(skip)]
     pub(crate) alias: Option<String>,

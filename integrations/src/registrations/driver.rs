@@ -24,7 +24,7 @@ use super::file::{RegistrationsFile, SaveProgress};
 use super::id::RegistrationId;
 use super::probing::keep_probing;
 use super::store::Registrations;
-use super::table::Table;
+use super::table::{ConfiguredService, Registration, Table};
 
 /// The delay after a failed write of the file.
 const SAVE_RETRY: Duration = Duration::from_secs(1);
@@ -37,9 +37,10 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Registrations {
     /// Publishes the instances in `directory` and in `file`, and starts their checks. Call it on the peer's runtime, after
-    /// the peer has published the services of its command line.
+    /// the peer has published the `services` of its command line, whose checks it starts too.
     pub fn start(
         host: Arc<dyn InstanceHost>,
+        services: Vec<ConfiguredService>,
         mut file: Option<RegistrationsFile>,
         directory: Option<ServicesDirectory>,
     ) -> Result<Self, Failure> {
@@ -48,6 +49,10 @@ impl Registrations {
             file.as_mut(),
             directory.as_ref().map(ServicesDirectory::declarations),
         )?;
+        for service in services {
+            let added = store.edit(|table, now| table.configure(now, service));
+            added.map_err(|error| Failure::usage(format!("--health-check: {error}")))?;
+        }
         if let Some(directory) = directory {
             directory.start(store.clone());
         }
@@ -59,24 +64,25 @@ impl Registrations {
     }
 }
 
-/// Starts the driver at the first registration, so that a peer without any needs no further thread.
+/// Starts the driver at the first registration or check, so that a peer without any needs no further thread.
 ///
 /// It runs on the peer's own thread until then, because a new thread inherits the priority of the one that starts it.
 async fn start(store: Registrations, file: Option<RegistrationsFile>) {
     // The first revision is the first registration.
-    let _ = store.changes().wait_for(|()| store.table().revision > 0).await;
+    let is_registered = |(): &()| store.table().revision > 0;
+    let has_checks = store.table().checked_services().next().is_some();
+    let _ = store.changes().wait_for(|it| has_checks || is_registered(it)).await;
     let runtime = spawn_checks_thread().unwrap_or_else(|error| {
-        tracing::warn!(
-            "cannot start a thread for the checks of registrations: {error}; using the peer's own"
-        );
+        tracing::warn!("cannot start a thread for the health checks: {error}; using the peer's own");
         tokio::runtime::Handle::current()
     });
+    runtime.spawn(run(store.clone()));
+    let _ = store.changes().wait_for(is_registered).await;
     if let Some((file, saved)) = file.zip(store.0.saved.clone()) {
         runtime.spawn(keep_saving(store.clone(), Arc::new(file), saved));
     }
     runtime.spawn(warn_of_stale_registrations(store.clone()));
     runtime.spawn(follow_node_drain(store.clone()));
-    runtime.spawn(run(store));
 }
 
 async fn warn_of_stale_registrations(store: Registrations) {
@@ -126,7 +132,7 @@ async fn run(store: Registrations) {
         };
         if events.lost > 0 {
             tracing::warn!(
-                "the event log lacks {} events of registrations, because the peer is overloaded",
+                "the event log lacks {} events of registrations and checks, because the peer is overloaded",
                 events.lost
             );
         }
@@ -145,8 +151,8 @@ async fn run(store: Registrations) {
 /// Keeps one task for each probe and each undecided registration, by serial number.
 fn update_tasks(store: &Registrations, table: &Table, tasks: &mut BTreeMap<u64, AbortHandle>) {
     let mut former = std::mem::take(tasks);
-    for (id, registration) in &table.registrations {
-        for check in &registration.checks {
+    for Registration { id, checks, .. } in table.registrations.values().chain(table.checked_services()) {
+        for check in checks {
             let Some(probe) = &check.probe else { continue };
             let start =
                 || tokio::spawn(keep_probing(store.clone(), id.clone(), check.serial, Arc::clone(probe)));

@@ -1,6 +1,7 @@
-//! The instances that programs register at a peer over HTTP or that files declare, with their health checks.
+//! The instances that programs register at a peer over HTTP or that files declare, and all health checks of a peer.
 //!
 //! - `definition` is what a program registers, and `check` is the state of one check.
+//! - `short_check` writes the definition for `--health-check`, and `own_port` finds the address of one without a host.
 //! - `table` holds all registrations. It publishes each change of an instance through the peer's [`InstanceHost`].
 //! - `store` is the handle that the routes use. Its changes wait for the commit and for the file.
 //! - `driver` runs the timers and `probing`, and rolls back a registration that the seeds refuse.
@@ -16,7 +17,9 @@ pub(crate) mod error;
 mod file;
 pub(crate) mod fuzz;
 pub(crate) mod id;
+mod own_port;
 mod probing;
+mod short_check;
 mod store;
 pub(crate) mod table;
 #[cfg(test)]
@@ -25,15 +28,18 @@ mod unlogged;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::SocketAddr;
 
 use coterie_common::health::warnings::Warning;
-use coterie_common::{Advertisement, EventLine, ServiceError, ServiceInstance};
+use coterie_common::{Address, Advertisement, EventLine, ServiceError, ServiceInstance};
 
 use crate::node_future::NodeFuture;
 
 pub use directory::ServicesDirectory;
 pub use file::RegistrationsFile;
+pub use short_check::{ShortCheck, parse_check_time};
 pub use store::Registrations;
+pub use table::ConfiguredService;
 
 /// The operations that a peer provides to its [`Registrations`].
 pub trait InstanceHost: fmt::Debug + Send + Sync + 'static {
@@ -46,6 +52,17 @@ pub trait InstanceHost: fmt::Debug + Send + Sync + 'static {
         instance: Option<ServiceInstance>,
         claim: Option<&str>,
     ) -> Result<(), ServiceError>;
+
+    /// Sets the health of the plain service `name` without waiting. An unhealthy one keeps the `reason`.
+    fn set_service_health(
+        &self,
+        name: &str,
+        is_healthy: bool,
+        reason: Option<String>,
+    ) -> Result<(), ServiceError>;
+
+    /// Returns the peer's advertised address and the one at which it listens, or `None` if it has stopped.
+    fn addresses(&self) -> NodeFuture<Option<(Address, SocketAddr)>>;
 
     /// Returns all instances that the peer wants to publish, by ID, including those of its command line.
     fn instances(&self) -> BTreeMap<String, ServiceInstance>;

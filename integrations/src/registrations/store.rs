@@ -92,6 +92,11 @@ impl Registrations {
         self.edit(|table, _| table.stop());
     }
 
+    /// Ends the checks of `--service`. Those instances keep their health.
+    pub fn stop_service_checks(&self) {
+        self.edit(|table, _| table.freeze_services());
+    }
+
     /// Waits until the file has the latest reports. Call it before the peer exits.
     pub async fn flush(&self) {
         self.edit(|table, _| table.save_reports());
@@ -159,6 +164,14 @@ impl Registrations {
     pub(crate) fn get(&self, id: &RegistrationId) -> Result<Registration, RegistrationError> {
         let found = self.table().registrations.get(id).cloned();
         found.ok_or_else(|| RegistrationError::UnknownInstance(id.as_str().to_owned()))
+    }
+
+    /// Like [`get`](Self::get), and also finds an instance of `--service`.
+    pub(crate) fn find(&self, id: &RegistrationId) -> Result<Registration, RegistrationError> {
+        self.table()
+            .find(id)
+            .cloned()
+            .ok_or_else(|| RegistrationError::UnknownInstance(id.as_str().to_owned()))
     }
 
     /// Returns a receiver that wakes at least for each change.

@@ -1,13 +1,16 @@
 //! Tests of the table and of the probes' results, on simulated time.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coterie_common::Health::{Degraded, Healthy, Unhealthy};
 use coterie_common::base::limits::{CHECK_BYTES_MAX, CHECK_OUTPUT_BYTES_MAX, CHECKS_PER_MEMBER_MAX};
 use coterie_common::health::warnings::Warning;
-use coterie_common::{Advertisement, EventLine, Health, Instant, ServiceError, ServiceInstance, Timestamp};
+use coterie_common::{
+    Address, Advertisement, EventLine, Health, Instant, ServiceError, ServiceInstance, Timestamp,
+};
 use coterie_supervision::FailureKind;
 use serde_json::{Value, from_value, json};
 
@@ -17,7 +20,6 @@ use super::check::{Cause, Check, CheckResult};
 use super::definition::{CheckDefinition, Declaration, Declarations, Definition};
 use super::error::RegistrationError;
 use super::id::RegistrationId::{self, Node};
-use super::probing::{ProbeResults, UnheldResults};
 use super::table::{OtherChecks, Report, Table};
 use crate::NodeFuture;
 
@@ -34,6 +36,14 @@ impl InstanceHost for Host {
     ) -> Result<(), ServiceError> {
         self.0.lock().unwrap().push((id.to_owned(), instance));
         Ok(())
+    }
+
+    fn set_service_health(&self, _: &str, _: bool, _: Option<String>) -> Result<(), ServiceError> {
+        unreachable!("this peer has no plain service")
+    }
+
+    fn addresses(&self) -> NodeFuture<Option<(Address, SocketAddr)>> {
+        unreachable!("the table never waits")
     }
 
     fn instances(&self) -> BTreeMap<String, ServiceInstance> {
@@ -115,6 +125,7 @@ impl Peer {
             &id("web"),
             serial,
             &CheckResult { has_failed, ..CheckResult::new(health, "") },
+            false,
         );
     }
 
@@ -223,7 +234,7 @@ fn probe_keeps_its_result_unless_its_target_changes() {
     let serial = |peer: &Peer| peer.table.registrations[&id("web")].checks[0].serial;
     peer.web(&json!([{"tcp": "127.0.0.1:1"}])).unwrap();
     let first = serial(&peer);
-    peer.table.handle_probe(peer.now, &id("web"), first, &CheckResult::new(Healthy, ""));
+    peer.table.handle_probe(peer.now, &id("web"), first, &CheckResult::new(Healthy, ""), false);
     peer.web(&json!([{"tcp": "127.0.0.1:1", "notes": "new"}])).unwrap();
     assert_eq!(serial(&peer), first);
     peer.web(&json!([{"tcp": "127.0.0.1:1", "interval": "9s"}])).unwrap();
@@ -232,6 +243,7 @@ fn probe_keeps_its_result_unless_its_target_changes() {
         &id("web"),
         first,
         &CheckResult::new(Unhealthy, "from the replaced probe"),
+        false,
     );
     assert_eq!(peer.healths(), [Some(Unhealthy), Some(Healthy)]);
     peer.web(&json!([{"tcp": "127.0.0.1:2", "initial_health": "unhealthy"}])).unwrap();
@@ -355,32 +367,29 @@ fn invalid_registration_changes_nothing() {
 }
 
 #[test]
-fn probe_results_follow_the_thresholds_and_hold_a_flapping_check() {
-    let run = |options: Value, found: &[Health]| {
-        let check = Check::new(from_value(options).unwrap(), 0, Instant::START).unwrap();
-        let probe = check.probe.unwrap();
-        let mut tracker = coterie_supervision::HealthTracker::new(probe.schedule.rise, probe.schedule.fall);
-        let mut results = ProbeResults::new(&probe);
-        let mut change = |found| tracker.handle_result(Instant::START, found != Unhealthy, false);
-        found.iter().map(|found| results.handle(*found, change(*found))).collect::<Vec<_>>()
+fn thresholds_reach_the_schedule() {
+    let schedule = |options| {
+        Check::new(from_value(options).unwrap(), 0, Instant::START).unwrap().probe.unwrap().schedule
     };
-    let found = [Degraded, Healthy, Unhealthy, Unhealthy, Unhealthy, Healthy, Healthy];
-    let expected = [Degraded, Healthy, Healthy, Degraded, Unhealthy, Unhealthy, Healthy];
-    assert_eq!(run(json!({"tcp": ":1", "fall": 3, "degraded_fall": 2}), &found), expected);
-    let flapping = run(json!({"tcp": ":1", "fall": 1, "rise": 1}), &[Healthy, Unhealthy].repeat(4));
-    assert_eq!(flapping[4..], [Healthy, Unhealthy, Unhealthy, Unhealthy]);
+    let given = schedule(json!({"tcp": ":1", "rise": 4, "fall": 3, "degraded_fall": 2}));
+    assert_eq!((given.rise, given.fall, given.degraded_fall), (4, 3, 2));
+    assert_eq!(schedule(json!({"tcp": ":1", "fall": 5})).degraded_fall, 5);
 }
 
 #[test]
-fn measured_health_follows_the_thresholds_without_a_hold() {
-    let options = json!({"tcp": ":1", "rise": 2, "fall": 2, "degraded_fall": 1});
-    let probe = Check::new(from_value(options).unwrap(), 0, Instant::START).unwrap().probe.unwrap();
-    let mut results = UnheldResults::new(&probe);
-    assert_eq!(results.handle(Healthy), Healthy);
-    for _ in 0..10 {
-        let measured = [Unhealthy, Unhealthy, Healthy, Healthy].map(|found| results.handle(found));
-        assert_eq!(measured, [Degraded, Unhealthy, Unhealthy, Healthy]);
-    }
+fn only_a_change_of_the_whole_instance_is_an_event_of_its_service() {
+    let mut peer = Peer::new();
+    peer.web(&json!([{"tcp": ":1"}, {"ttl": "1h"}])).unwrap();
+    let events =
+        |peer: &mut Peer| Vec::from_iter(peer.table.events.lines.drain(..).map(|it| it.event().to_owned()));
+    peer.probe(Healthy, false);
+    assert_eq!(events(&mut peer), ["INSTANCE_REGISTERED", "INSTANCE_CHECK"]);
+    peer.report(None, Degraded).unwrap();
+    assert_eq!(events(&mut peer), ["INSTANCE_CHECK", "SERVICE_HEALTHY"]);
+    peer.probe(Unhealthy, true);
+    assert_eq!(events(&mut peer), ["INSTANCE_CHECK", "SERVICE_UNHEALTHY"]);
+    peer.report(None, Unhealthy).unwrap();
+    assert_eq!(events(&mut peer), ["INSTANCE_CHECK"]);
 }
 
 #[test]
@@ -519,7 +528,7 @@ fn reason_changes_only_with_the_health_of_its_check() {
     let serial = peer.table.registrations[&id("web")].checks[0].serial;
     for kind in [FailureKind::NoConnection, FailureKind::Status(503), FailureKind::TimedOut] {
         let result = CheckResult { cause: Cause::Probe(kind), ..CheckResult::new(Unhealthy, "secret") };
-        peer.table.handle_probe(peer.now, &id("web"), serial, &result);
+        peer.table.handle_probe(peer.now, &id("web"), serial, &result, false);
     }
     peer.wait(10);
     assert_eq!(reasons(&peer), ["ready: no result yet", "ready: cannot connect", "ready: status 503"]);

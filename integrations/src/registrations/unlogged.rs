@@ -2,8 +2,8 @@
 
 use coterie_common::EventLine;
 
-/// The maximum number of waiting events: two for each check. One takes about 1 KiB, and 10 KiB with the longest IDs.
-const EVENTS_MAX: usize = 1_024;
+/// The maximum number of waiting events: four for each check. One takes about 1 KiB, and 10 KiB with the longest IDs.
+const EVENTS_MAX: usize = 2_048;
 
 /// A queue that counts the events beyond its limit.
 #[derive(Debug, Default)]

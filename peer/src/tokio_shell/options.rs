@@ -283,8 +283,8 @@ impl PeerArgs {
         }
         handle.set_change_policy(self.changes.policy(auth.is_secure())).await;
         handle.set_stop_timeout(self.wrap.stop_timeout);
-        let mut checks = plan.start(&handle)?;
-        let registrations = start_registrations(&handle, registrations_file, services_directory)?;
+        let services = plan.publish(&handle)?;
+        let registrations = start_registrations(&handle, services, registrations_file, services_directory)?;
         handle.set_drain_store(std::sync::Arc::new(registrations.clone())).await;
         let hooks = start_with_registrations(
             integrations,
@@ -316,7 +316,7 @@ impl PeerArgs {
             }
         };
         if let Some(wrapper) = wrapper {
-            return wrapper.run(&handle, running, &registrations, state_dir, || checks.stop(), finish).await;
+            return wrapper.run(&handle, running, &registrations, state_dir, finish).await;
         }
         until_stopped(running, stopped, async || handle.stop().await).await?;
         finish.await;

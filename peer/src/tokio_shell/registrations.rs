@@ -1,6 +1,7 @@
 //! Connects the store of HTTP registrations to the running peer.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -9,9 +10,10 @@ use coterie_common::health::warnings::Warning;
 use coterie_common::history::Claims;
 use coterie_common::net::Failure;
 use coterie_common::wire::message::DrainCause;
-use coterie_common::{Advertisement, EventLine, ServiceError, ServiceInstance};
+use coterie_common::{Address, Advertisement, EventLine, ServiceError, ServiceInstance};
 use coterie_integrations::{
-    InstanceHost, NodeFuture, Registrations, RegistrationsFile, ServicesDirectory, open_services_directory,
+    ConfiguredService, InstanceHost, NodeFuture, Registrations, RegistrationsFile, ServicesDirectory,
+    open_services_directory,
 };
 
 use super::node::{DrainStore, Handle, Saving};
@@ -65,13 +67,14 @@ impl RegistrationArgs {
     }
 }
 
-/// Starts the store of `peer`, which has already published the services of its command line.
+/// Starts the store of `peer`, which has already published the `services` of its command line.
 pub(super) fn start_registrations(
     peer: &Handle,
+    services: Vec<ConfiguredService>,
     file: Option<RegistrationsFile>,
     directory: Option<ServicesDirectory>,
 ) -> Result<Registrations, Failure> {
-    Registrations::start(Arc::new(PeerHost(peer.clone())), file, directory)
+    Registrations::start(Arc::new(PeerHost(peer.clone())), services, file, directory)
 }
 
 impl DrainStore for Registrations {
@@ -94,6 +97,23 @@ impl InstanceHost for PeerHost {
             own.remove(id);
             own.extend(instance.map(|instance| (id.to_owned(), instance.into())));
         })
+    }
+
+    fn set_service_health(
+        &self,
+        name: &str,
+        is_healthy: bool,
+        reason: Option<String>,
+    ) -> Result<(), ServiceError> {
+        self.0.services().update_with_notes(|own, notes| {
+            own.services.entry(name.to_owned()).and_modify(|service| service.is_healthy = is_healthy);
+            notes.reasons.extend(reason.map(|reason| (name.to_owned(), reason)));
+        })
+    }
+
+    fn addresses(&self) -> NodeFuture<Option<(Address, SocketAddr)>> {
+        let handle = self.0.clone();
+        Box::pin(async move { Some((handle.address().await?, handle.local_address())) })
     }
 
     fn instances(&self) -> BTreeMap<String, ServiceInstance> {

@@ -18,7 +18,7 @@ const OUTPUT_BYTES_MAX: u64 = 4 << 10;
 const END_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// Runs the program `arguments[0]` as a check. The shell that starts it interprets no argument. Returns a line of output.
-pub async fn run_script(arguments: &[String], time_limit: Duration) -> Result<String, CheckFailure> {
+pub(super) async fn run_script(arguments: &[String], time_limit: Duration) -> Result<String, CheckFailure> {
     run(&quote(arguments), time_limit).await
 }
 

@@ -28,7 +28,7 @@ const SKIP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A change of a service's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HealthChange {
+pub(super) enum HealthChange {
     /// The service has become healthy.
     Healthy,
     /// The service has become unhealthy.
@@ -52,7 +52,7 @@ enum State {
 
 /// The health of one service. It starts unhealthy, and its first passed check makes it healthy.
 #[derive(Clone, Debug)]
-pub struct HealthTracker {
+pub(super) struct HealthTracker {
     rise: u32,
     fall: u32,
     state: State,
@@ -71,7 +71,7 @@ pub struct HealthTracker {
 
 impl HealthTracker {
     /// Creates a tracker that needs `fall` consecutive failures to become unhealthy, and `rise` passes to return.
-    pub fn new(rise: u32, fall: u32) -> Self {
+    pub(super) fn new(rise: u32, fall: u32) -> Self {
         let holds = Backoff::new(HOLD_FIRST, HOLD_MAX);
         HealthTracker {
             rise,
@@ -87,23 +87,23 @@ impl HealthTracker {
     }
 
     /// Like [`new`](Self::new), for a tracker that follows only the counts and never holds a service.
-    pub fn without_holds(rise: u32, fall: u32) -> Self {
+    pub(super) fn without_holds(rise: u32, fall: u32) -> Self {
         HealthTracker { has_holds: false, ..Self::new(rise, fall) }
     }
 
     /// Returns whether no check has passed yet.
-    pub fn is_starting(&self) -> bool {
+    pub(super) fn is_starting(&self) -> bool {
         matches!(self.state, State::Starting)
     }
 
     /// Returns whether the service stays unhealthy at `now`, whatever its checks say.
-    pub fn is_held(&self, now: Instant) -> bool {
+    pub(super) fn is_held(&self, now: Instant) -> bool {
         matches!(self.state, State::Unhealthy { held_until } if now < held_until)
     }
 
     /// Records the result of a check, and returns the change that it causes. `is_service_down` is whether the
     /// catalog has no available instance of the service.
-    pub fn handle_result(
+    pub(super) fn handle_result(
         &mut self,
         now: Instant,
         has_passed: bool,

@@ -1,7 +1,7 @@
 //! The TLS client of a check.
 //!
-//! By default it accepts every certificate, as the probes of Kubernetes do. A check connects to one instance, whose
-//! certificate rarely names that address. A check that sends a secret can ask for verification.
+//! A check can skip the verification, as the probes of Kubernetes do. It connects to one instance, whose certificate rarely
+//! names that address.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};

@@ -1,13 +1,12 @@
-//! Health checks of the services that a peer advertises.
+//! Runs health checks: those of registrations, and those that `--health-check` writes.
 //!
-//! - `definition` parses a check of the command line, and `probe` runs it once.
+//! - `probe` is what a check tests, and gives each result its health.
 //! - `network` is every check that connects to a target. `url` parses the target. `http`, `grpc` and `https` are its clients.
 //! - `command` runs a shell command or a script. `survivors` delays a command whose earlier runs have left processes.
 //! - `schedule` repeats a check, and `damping` turns the results into a health state that changes rarely.
 
 mod command;
 mod damping;
-mod definition;
 mod excerpt;
 mod failure;
 pub mod fuzz;
@@ -24,13 +23,11 @@ use std::io;
 
 use tokio::runtime::{Builder, Handle};
 
-pub use command::run_script;
-pub use damping::{HealthChange, HealthTracker};
-pub use definition::{CheckTarget, HealthCheck, parse_check_time};
 pub use failure::{CheckFailure, FailureKind};
 pub use https::TlsOptions;
 pub use network::{HttpRequest, NetworkCheck};
-pub use schedule::{Outcome, Probed, Schedule};
+pub use probe::Target;
+pub use schedule::{Outcome, Schedule, Scheduler};
 
 /// Starts the thread for health checks, which runs until the process exits.
 ///

@@ -1,5 +1,6 @@
 //! A TCP, HTTP or gRPC check that names its own target, and can set the request and the TLS options.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use coterie_common::net::dial::dial_host;
@@ -33,10 +34,10 @@ pub struct HttpRequest {
 
 /// A validated TCP, HTTP or gRPC check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NetworkCheck(pub(super) Kind);
+pub struct NetworkCheck(Kind);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+enum Kind {
     Tcp(Authority, Option<TlsOptions>),
     Http(Url, HttpRequest, TlsOptions),
     /// The text is the name of the service, which may be empty.
@@ -70,6 +71,15 @@ impl NetworkCheck {
         }
         request.check()?;
         Ok(NetworkCheck(Kind::Http(url, request, tls)))
+    }
+
+    /// Returns the same check of another `address`.
+    pub(super) fn at(&self, address: SocketAddr) -> Self {
+        let mut kind = self.0.clone();
+        let (Kind::Tcp(authority, _) | Kind::Grpc(authority, ..) | Kind::Http(Url { authority, .. }, ..)) =
+            &mut kind;
+        *authority = Authority { host: address.ip().to_string(), port: address.port() };
+        NetworkCheck(kind)
     }
 
     /// Runs the check once. Returns a line that describes the success.
@@ -231,8 +241,6 @@ async fn fetch(
 
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddr;
-
     use coterie_test_support::DEADLINE;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;

@@ -1,40 +1,52 @@
-//! Runs a health check of the command line once.
+//! What a check tests, and the health that each result stands for.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::command;
-use super::definition::{CheckTarget, HealthCheck};
-use super::failure::{CheckFailure, FailureKind};
-use super::https::TlsOptions;
-use super::network::{HttpRequest, Kind, NetworkCheck};
-use super::url::{Authority, Url};
+use coterie_common::Health;
 
-impl HealthCheck {
-    /// Runs the check for the service at `service`.
-    pub async fn run(&self, service: SocketAddr, time_limit: Duration) -> Result<(), CheckFailure> {
-        let authority_of = |target: &CheckTarget| match target {
-            CheckTarget::Service => Authority { host: service.ip().to_string(), port: service.port() },
-            CheckTarget::Named(host, port) => Authority { host: host.clone(), port: *port },
-        };
-        let kind = match self {
-            HealthCheck::Command(command) => return command::run(command, time_limit).await.map(drop),
-            HealthCheck::Tcp(target) => Kind::Tcp(authority_of(target), None),
-            HealthCheck::Http(target, path) | HealthCheck::Https(target, path) => {
-                let authority = authority_of(target);
-                // These checks name a default port too, follow no redirect, and accept any certificate.
-                let request = HttpRequest {
-                    method: "GET".to_owned(),
-                    headers: vec![("Host".to_owned(), authority.to_string())],
-                    body: String::new(),
-                    follows_redirects: false,
-                };
-                let url = Url::new(matches!(self, HealthCheck::Https(..)), authority, path)
-                    .map_err(|reason| FailureKind::NoConnection.with(reason))?;
-                Kind::Http(url, request, TlsOptions::default())
-            }
-        };
-        NetworkCheck(kind).run(time_limit).await.map(drop)
+use super::command;
+use super::failure::{CheckFailure, FailureKind};
+use super::network::NetworkCheck;
+
+/// What a probe tests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// A TCP, HTTP or gRPC server. Status 429 is degraded: without a busy instance, the others would get its load too.
+    Network(Box<NetworkCheck>),
+    /// A program and its arguments, from a file in Consul's format. As in Consul, exit status 1 is degraded.
+    Script(Vec<String>),
+    /// A shell command. Every status but 0 is unhealthy, because most tools fail with 1.
+    Command(String),
+}
+
+impl Target {
+    /// Runs the probe once. Returns a line that describes the success.
+    pub async fn run(&self, time_limit: Duration) -> Result<String, CheckFailure> {
+        match self {
+            Target::Network(check) => check.run(time_limit).await,
+            Target::Script(arguments) => command::run_script(arguments, time_limit).await,
+            Target::Command(command) => command::run(command, time_limit).await,
+        }
+    }
+
+    /// Returns the same probe of another `address`. A script or a command stays as it is.
+    #[must_use]
+    pub fn at(&self, address: SocketAddr) -> Self {
+        match self {
+            Target::Network(check) => Target::Network(Box::new(check.at(address))),
+            Target::Script(_) | Target::Command(_) => self.clone(),
+        }
+    }
+
+    /// Returns the health that one `result` of this probe shows.
+    pub fn health_of(&self, result: &Result<String, CheckFailure>) -> Health {
+        match (self, result.as_ref().map_err(|failure| failure.kind)) {
+            (_, Ok(_)) => Health::Healthy,
+            (Target::Network(_), Err(FailureKind::Status(429)))
+            | (Target::Script(_), Err(FailureKind::Exit(1))) => Health::Degraded,
+            (_, Err(_)) => Health::Unhealthy,
+        }
     }
 }
 
@@ -45,6 +57,30 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::{HttpRequest, TlsOptions};
+
+    fn http(address: SocketAddr) -> Target {
+        let (method, headers, body) = ("GET".to_owned(), Vec::new(), String::new());
+        let request = HttpRequest { method, headers, body, follows_redirects: false };
+        let check = NetworkCheck::http("http://:1", request, TlsOptions::default()).unwrap();
+        Target::Network(Box::new(check)).at(address)
+    }
+
+    #[test]
+    fn only_status_429_and_a_scripts_status_1_are_degraded() {
+        use FailureKind::{Exit, Status};
+        let (script, command) = (Target::Script(Vec::new()), Target::Command(String::new()));
+        let http = http(([127, 0, 0, 1], 1).into());
+        for (target, kind, health) in [
+            (&http, Status(429), Health::Degraded),
+            (&http, Status(503), Health::Unhealthy),
+            (&script, Exit(1), Health::Degraded),
+            (&script, Exit(2), Health::Unhealthy),
+            (&command, Exit(1), Health::Unhealthy),
+        ] {
+            assert_eq!(target.health_of(&Err(kind.with(""))), health, "{target:?} {kind}");
+        }
+    }
 
     #[tokio::test]
     async fn endless_response_is_cut_off() {
@@ -54,7 +90,7 @@ mod tests {
             let (mut stream, _) = listener.accept().await.unwrap();
             while stream.write_all(&[b'x'; 4096]).await.is_ok() {}
         });
-        let reason = "http".parse::<HealthCheck>().unwrap().run(address, DEADLINE).await.unwrap_err().reason;
+        let reason = http(address).run(DEADLINE).await.unwrap_err().reason;
         assert!(reason.starts_with(&format!("{address}: sent an answer that is not HTTP/1")), "{reason}");
     }
 
@@ -62,8 +98,9 @@ mod tests {
     async fn silent_server_passes_tcp_and_fails_http() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        assert_eq!(HealthCheck::Tcp(CheckTarget::Service).run(address, DEADLINE).await, Ok(()));
-        let result = "http".parse::<HealthCheck>().unwrap().run(address, Duration::from_millis(200)).await;
+        let tcp = NetworkCheck::tcp(&address.to_string(), None).unwrap();
+        assert_eq!(tcp.run(DEADLINE).await, Ok(format!("{address}: accepted the connection")));
+        let result = http(address).run(Duration::from_millis(200)).await;
         assert_eq!(result, Err(FailureKind::TimedOut.with(format!("{address}: no answer within 200ms"))));
     }
 }

@@ -9,7 +9,9 @@ use hyper::http::uri::PathAndQuery;
 use percent_encoding::percent_decode_str;
 use url::Position;
 
-use super::definition::{HTTP_PORT, HTTPS_PORT};
+/// The ports of URLs that name none.
+const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
 
 /// Stands for the host while `url` resolves a path. `Authority` parses the host, because it may be empty.
 const PLACEHOLDER: &str = "base.invalid";
@@ -65,7 +67,7 @@ pub(super) struct Url {
 
 impl Url {
     /// Creates a URL. `path` is empty, or begins with `/` or `?`. It is changed only if a request cannot carry it.
-    pub(super) fn new(is_https: bool, authority: Authority, path: &str) -> Result<Self, String> {
+    fn new(is_https: bool, authority: Authority, path: &str) -> Result<Self, String> {
         if let Some(control) = path.chars().find(|character| character.is_control()) {
             return Err(format!("the path contains {control:?}; percent-encode it"));
         }

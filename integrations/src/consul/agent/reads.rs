@@ -36,6 +36,8 @@ struct Local {
     tags: Vec<String>,
     /// `None` for a service of the command line.
     registration: Option<Registration>,
+    /// The check of a service of the command line.
+    own_check: Option<Check>,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -66,7 +68,7 @@ impl CheckJson {
             status: status(check.measured),
             notes: check.definition.notes.clone(),
             output: check.output.clone(),
-            r#type: check.kind(),
+            r#type: if check.definition.command.is_some() { "script" } else { check.kind() },
             ..self
         }
     }
@@ -83,10 +85,12 @@ impl Local {
         let Some(store) = state.http.node.registrations() else { return BTreeMap::new() };
         let view = state.http.view().ok();
         let member_tags = view.as_ref().and_then(|view| view.at(state.address())).map(|member| &member.tags);
-        let local = |instance: ServiceInstance, member_tags, registration| {
+        let local = |instance: ServiceInstance, member_tags, registration: Option<Registration>| {
+            let configured = registration.is_none().then(|| store.find(&instance.id.as_str().into()).ok());
+            let own_check = configured.flatten().and_then(|mut it| it.checks.pop());
             (
                 instance.id.clone(),
-                Local { tags: service_tags(&instance, member_tags), instance, registration },
+                Local { tags: service_tags(&instance, member_tags), instance, registration, own_check },
             )
         };
         let plain = store.host().advertisement().services.into_iter().map(|(name, service)| {
@@ -110,7 +114,12 @@ impl Local {
             return Local::all(state).remove(id);
         };
         let instance = registration.instance();
-        Some(Local { tags: service_tags(&instance, None), instance, registration: Some(registration) })
+        Some(Local {
+            tags: service_tags(&instance, None),
+            instance,
+            registration: Some(registration),
+            own_check: None,
+        })
     }
 
     fn service(&self) -> Value {
@@ -125,7 +134,9 @@ impl Local {
 
     /// Returns the worst result of the instance's checks and those of its `node`, without holds.
     fn measured_health(&self, node: &Registration) -> Health {
-        let Some(registration) = &self.registration else { return self.instance.health };
+        let Some(registration) = &self.registration else {
+            return self.own_check.as_ref().map_or(self.instance.health, |check| check.measured);
+        };
         registration
             .checks
             .iter()
@@ -146,7 +157,11 @@ impl Local {
         };
         let Some(registration) = &self.registration else {
             let (check_id, name) = (format!("service:{id}"), format!("Health of {service}"));
-            return vec![CheckJson { check_id, name, status: status(*health), ..base }];
+            let mut json = CheckJson { status: status(*health), ..base };
+            if let Some(check) = &self.own_check {
+                json = json.into_registered(check);
+            }
+            return vec![CheckJson { check_id, name, ..json }];
         };
         let checks = registration.checks.iter().map(|check| base.clone().into_registered(check));
         let drain = registration.drain_reason.clone().map(|reason| {

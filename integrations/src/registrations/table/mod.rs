@@ -2,8 +2,11 @@
 //!
 //! Every change goes through `put`, which publishes an instance only if it differs from the last one.
 //! `declared` applies the files of `--services-dir`, and `saved` converts from and to the registrations file.
+//! `configured` holds the instances of `--service`, and `events` logs the results of all checks.
 
+mod configured;
 mod declared;
+mod events;
 mod saved;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,10 +26,9 @@ use super::error::RegistrationError::{
 use super::file::SavedInstance;
 use super::id::RegistrationId::{self, Instance, Node};
 use super::unlogged::UnloggedEvents;
+use configured::Configured;
+pub use configured::ConfiguredService;
 use declared::FormerDrains;
-
-/// The number of bytes of a check's output that a log event shows.
-const LOGGED_OUTPUT_BYTES_MAX: usize = 300;
 
 /// The longest time for which the file may lack a report that changes no health. Such reports share one write.
 const REPORT_SAVE_DELAY_MAX: Duration = Duration::from_secs(5);
@@ -127,6 +129,10 @@ pub(super) struct Undecided {
 pub(super) struct Table {
     host: Arc<dyn InstanceHost>,
     pub(super) registrations: BTreeMap<RegistrationId, Registration>,
+    /// The instances of `--service`.
+    configured: BTreeMap<RegistrationId, Configured>,
+    /// Whether the checks of `--service` have ended.
+    are_services_frozen: bool,
     /// The next deadline of each registration, with its ID.
     deadlines: BTreeSet<(Instant, RegistrationId)>,
     /// The owner of each check, by the ID of the check.
@@ -157,6 +163,8 @@ impl Table {
         Table {
             host,
             registrations: BTreeMap::new(),
+            configured: BTreeMap::new(),
+            are_services_frozen: false,
             deadlines: BTreeSet::new(),
             owners: BTreeMap::new(),
             undecided: BTreeMap::new(),
@@ -312,18 +320,29 @@ impl Table {
 
     // ---- inputs from the driver ----
 
-    /// Records the result of the probe with `serial`, unless that probe was replaced.
+    /// Records the result of the probe with `serial`, unless that probe was replaced. If it `logs_failure`, the
+    /// result is a failure that the log lacks.
     pub(super) fn handle_probe(
         &mut self,
         now: Instant,
         id: &RegistrationId,
         serial: u64,
         result: &CheckResult,
+        logs_failure: bool,
     ) {
-        let Some(mut new) = self.registrations.get(id).cloned() else { return };
-        let Some(check) = new.checks.iter_mut().find(|check| check.serial == serial) else { return };
-        check.set_result(now, result);
-        self.put_health(id, new);
+        let Some(mut new) = self.find(id).cloned() else { return };
+        let Some(index) = new.checks.iter().position(|check| check.serial == serial) else { return };
+        let was_unhealthy = new.checks[index].health == Health::Unhealthy;
+        new.checks[index].set_result(now, result);
+        // The first failure of a probe that has started healthy is a change, which has its own events.
+        if logs_failure && !self.is_stopped && (was_unhealthy || result.health != Health::Unhealthy) {
+            self.events.push(events::failure(&new, &new.checks[index]));
+        }
+        if self.configured.contains_key(id) {
+            self.put_configured(new);
+        } else {
+            self.put_health(id, new);
+        }
     }
 
     /// Handles the seeds' decision about the registration with `serial`. A refusal rolls it back.
@@ -410,6 +429,11 @@ impl Table {
     /// Returns the registrations of instances, ordered by ID.
     pub(super) fn instances(&self) -> impl Iterator<Item = &Registration> {
         self.registrations.values().filter(|it| !it.id.is_node())
+    }
+
+    /// Returns a registration, or an instance of `--service`.
+    pub(super) fn find(&self, id: &RegistrationId) -> Option<&Registration> {
+        self.registrations.get(id).or_else(|| Some(&self.configured.get(id)?.registration))
     }
 
     /// Returns the reason of the node's drain, if it has one that outlasts a restart.
@@ -560,16 +584,13 @@ impl Table {
         checks.filter(|it| it.health != Health::Healthy).map(|it| (it.health, it.reason())).collect()
     }
 
-    /// Adds the node's health to `new`, and the reason. The published reason stays while it is that of a worst check.
+    /// Adds the node's health to `new`, and the reason.
     fn with_node(&self, mut new: Registration) -> Registration {
         new.node_health = self.node_health();
         let health = new.own_health().max(new.node_health);
         let of_node = self.registrations.get(&Node).into_iter().flat_map(|node| &node.checks);
-        let worst =
-            new.checks.iter().chain(of_node).filter(|it| it.health == health && health != Health::Healthy);
-        let reasons: Vec<String> = worst.map(Check::reason).collect();
         let published = self.registrations.get(&new.id).and_then(|old| old.reason.as_ref());
-        new.reason = published.filter(|it| reasons.contains(it)).or(reasons.first()).cloned();
+        new.reason = reason_among(new.checks.iter().chain(of_node), health, published);
         new
     }
 
@@ -624,17 +645,8 @@ impl Table {
             let event = new.event("INSTANCE_DRAINING").show("draining", new.drain_reason.is_some());
             self.events.push(event.with("reason", new.drain_reason.as_deref().unwrap_or_default()));
         }
-        for check in &new.checks {
-            let Some(before) = old.and_then(|old| old.check(check.id())) else { continue };
-            // A probe can start unhealthy, so its first failure is no change of health.
-            let is_first_probe =
-                check.probe.is_some() && before.output.is_empty() && !check.output.is_empty();
-            if before.health != check.health || is_first_probe {
-                let output = &check.output[..check.output.floor_char_boundary(LOGGED_OUTPUT_BYTES_MAX)];
-                let event =
-                    new.event("INSTANCE_CHECK").with("check", check.id()).show("health", check.health);
-                self.events.push(event.with("output", output));
-            }
+        if let Some(old) = old {
+            events::log_results(&mut self.events, old, &new);
         }
         self.store(id, Some(new));
         if id.is_node() && self.node_results() != node_results {
@@ -663,6 +675,17 @@ impl Table {
             self.registrations.insert(id.clone(), new);
         }
     }
+}
+
+/// Returns the reason of an instance with `checks` and `health`. The `published` one stays while it is that of a worst check.
+fn reason_among<'a>(
+    checks: impl IntoIterator<Item = &'a Check>,
+    health: Health,
+    published: Option<&String>,
+) -> Option<String> {
+    let worst = checks.into_iter().filter(|it| it.health == health && health != Health::Healthy);
+    let reasons: Vec<String> = worst.map(Check::reason).collect();
+    published.filter(|it| reasons.contains(it)).or(reasons.first()).cloned()
 }
 
 fn stopped(instance: ServiceInstance) -> ServiceInstance {

@@ -8,10 +8,11 @@ use clap::{Args, value_parser};
 use coterie_common::base::limits::SERVICES_PER_MEMBER_MAX;
 use coterie_common::check_instances;
 use coterie_common::net::Failure;
-use coterie_supervision::{HealthCheck, Schedule, parse_check_time};
+use coterie_integrations::{ConfiguredService, ShortCheck, parse_check_time};
+use coterie_supervision::Schedule;
 
+use super::ServicePlan;
 use super::declaration::{Declaration, Declarations, is_id, parse_declarations};
-use super::{PlannedService, ServicePlan};
 use crate::tokio_shell::node::ChangeSource;
 
 /// The range of `--health-rise` and `--health-fall`.
@@ -32,7 +33,8 @@ pub(crate) struct ServiceArgs {
     /// Check a service by TCP, HTTP, HTTPS or a command; repeatable [example: web=http:/healthz]
     ///
     /// CHECK is `tcp`, `tcp://HOST:PORT`, `http:/PATH`, `http://HOST:PORT/PATH` or `cmd:COMMAND`. Write `https` for
-    /// TLS; the certificate is not verified. Without a host, the peer connects to the advertised address of the service.
+    /// TLS; that sets `tls_skip_verify`, so the certificate is not verified. Without a host,
+    /// the peer connects to the advertised address of the service.
     /// NAME is the instance's `id` if it has one, and may be omitted if there is only one instance. One value may hold
     /// several named checks, as in `web=http:/healthz,db=tcp`.
     #[arg(long, value_name = "[NAME=]CHECK", env = "COTERIE_HEALTH_CHECK", help_heading = "Services")]
@@ -86,10 +88,18 @@ impl ChangeArgs {
 impl ServiceArgs {
     /// Validates the options together.
     pub(in crate::tokio_shell) fn plan(&self) -> Result<ServicePlan, Failure> {
+        let schedule = Schedule {
+            interval: self.health_interval,
+            timeout: self.health_timeout,
+            rise: self.health_rise,
+            fall: self.health_fall,
+            degraded_fall: self.health_fall,
+        };
         let mut services = BTreeMap::new();
         for Declaration { instance, is_plain } in self.service.iter().flat_map(|list| list.0.clone()) {
             let id = instance.id.clone();
-            if services.insert(id.clone(), PlannedService { instance, is_plain, check: None }).is_some() {
+            let service = ConfiguredService { instance, is_plain, check: None, schedule };
+            if services.insert(id.clone(), service).is_some() {
                 return Err(Failure::usage(format!(
                     "--service: {id} is given twice; give each port its own name, or each instance its own id="
                 )));
@@ -109,18 +119,12 @@ impl ServiceArgs {
                 add_check(&mut services, text).map_err(invalid)?;
             }
         }
-        let schedule = Schedule {
-            interval: self.health_interval,
-            timeout: self.health_timeout,
-            rise: self.health_rise,
-            fall: self.health_fall,
-        };
-        Ok(ServicePlan { services, schedule })
+        Ok(ServicePlan(services))
     }
 }
 
 /// Parses `[NAME=]CHECK`, and gives the check to its service.
-fn add_check(services: &mut BTreeMap<String, PlannedService>, text: &str) -> Result<(), String> {
+fn add_check(services: &mut BTreeMap<String, ConfiguredService>, text: &str) -> Result<(), String> {
     let (service, check) = match split_name(text) {
         Some((name, check)) => {
             let unknown = unknown_id(services, name);
@@ -131,7 +135,7 @@ fn add_check(services: &mut BTreeMap<String, PlannedService>, text: &str) -> Res
         }
         None => (services.values_mut().next().ok_or("there is no service; add --service NAME:PORT")?, text),
     };
-    let check: HealthCheck = check.parse()?;
+    let check: ShortCheck = check.parse()?;
     if check.needs_service() && service.instance.port == 0 {
         return Err("the instance has no port; write HOST:PORT in the check, or use a command".to_owned());
     }
@@ -142,7 +146,7 @@ fn add_check(services: &mut BTreeMap<String, PlannedService>, text: &str) -> Res
 }
 
 /// Returns the error for a check of `name`, which is not the ID of an instance.
-fn unknown_id(services: &BTreeMap<String, PlannedService>, name: &str) -> String {
+fn unknown_id(services: &BTreeMap<String, ConfiguredService>, name: &str) -> String {
     match services.values().find(|service| service.instance.service == name) {
         Some(service) => format!("write the id of an instance of {name}, such as {}", service.instance.id),
         None => format!("there is no service {name}; add --service {name}:PORT"),

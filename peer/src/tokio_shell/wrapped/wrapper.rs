@@ -74,7 +74,6 @@ impl Wrapper {
         mut running: JoinHandle<Result<(), Failure>>,
         registrations: &Registrations,
         state_dir: Option<StateDir>,
-        stop_checks: impl FnOnce(),
         finish: impl Future<Output = ()>,
     ) -> Result<u8, Failure> {
         let Wrapper { launcher, args, signals } = self;
@@ -103,7 +102,7 @@ impl Wrapper {
                     steps.into_iter().fold(Duration::ZERO, Duration::saturating_add).max(STOP_TIME_MAX);
                 let deadline = sleep(time_max);
                 command.wait_during(drain(peer, drain_time)).await;
-                stop_checks();
+                registrations.stop_service_checks();
                 // Many servers reload on SIGHUP, which the peer gets when its terminal closes.
                 let signal = if signal == Signal::HUP { Signal::TERM } else { signal };
                 let status = command.stop(signal, args.stop_timeout).await;
@@ -126,7 +125,7 @@ impl Wrapper {
                 Ok(status)
             }
             Event::Exited(status) => {
-                stop_checks();
+                registrations.stop_service_checks();
                 registrations.stop();
                 // A death takes a ballot, and the end of any lease. This takes one log entry.
                 let has_services = mark_unhealthy(peer, &format!("command: exit status {status}"));

@@ -11,7 +11,7 @@ use coterie_common::wire::message::{
     CloseReason, Evidence, ForwardedRequest, Outages, SeedChange, SeedFinding, SeedId, SeedMetrics,
     SeedStatus, SessionMessage, Vote,
 };
-use coterie_common::{Address, Epoch, MemberId, Role};
+use coterie_common::{Address, Epoch, MemberId};
 
 use super::raise::OUTDATED;
 use super::rejoin_period;
