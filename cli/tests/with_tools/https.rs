@@ -182,7 +182,7 @@ fn peer_serves_plain_http_to_local_consul_clients_beside_https() {
     assert_eq!(get(https, "/v1/members").0, 400);
     for (token, status) in [("wrong", 403), ("first", 200)] {
         let head = format!("PUT /v1/agent/service/register?token={token} HTTP/1.1");
-        assert_eq!(crate::common::http::http_request(consul, &head, r#"{"Name": "web"}"#).0, status);
+        assert_eq!(http_request(consul, &head, r#"{"Name": "web"}"#).0, status);
     }
     cluster.wait_for("the denial", 0, &[peer], |_, event| {
         event.event == "ACCESS_DENIED" && event.get("action") == "PUT /v1/agent/service/register"
