@@ -40,7 +40,7 @@ pub use base::histogram::Histogram;
 pub use base::log_event::{EventLine, Role, Value};
 pub use base::majority::majority;
 pub use base::rng::SeededRng;
-pub use base::version::{Build, Feature, Version, VersionRange};
+pub use base::version::{Build, Version, VersionRange};
 pub use detection::budget::Allowance;
 pub use detection::confirmed::ConfirmedDeaths;
 pub use detection::finding::{Certainty, Finding, HostEvidence};

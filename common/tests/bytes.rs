@@ -434,7 +434,8 @@ fn hex(bytes: &[u8]) -> String {
 /// Returns the messages that version 2 adds.
 fn second_version() -> Vec<Message> {
     let digest = ViewDigest { epoch: Epoch(9), hash: 8 };
-    let build = Build { versions: VersionRange::up_to(Version(2)), release: "0.1.1".to_owned() };
+    let build =
+        Build { versions: VersionRange { min: Version(1), max: Version(2) }, release: "0.1.1".to_owned() };
     let report = MemberReport { member: id(6001), build: Some(build), digest: Some(digest) };
     let sessions = [
         SessionMessage::ClusterVersion(Version(2)),
@@ -833,7 +834,7 @@ fn sixth_version_matches_recorded_bytes() {
     let mut lines = String::new();
     for message in sixth_version() {
         let frames = codec::encode(&message, Wire::Native, at(1));
-        writeln!(lines, "{} {} {}", message.version(), kind(&message), hex(&frames[4..])).unwrap();
+        writeln!(lines, "6 {} {}", kind(&message), hex(&frames[4..])).unwrap();
         assert_eq!(codec::decode(&frames[4..]).unwrap().message, Some(message));
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bytes/messages-6.txt");
@@ -857,7 +858,6 @@ fn transfer_messages() -> [(Message, &'static str); 6] {
 #[test]
 fn transfer_messages_keep_their_bytes() {
     for (message, bytes) in transfer_messages() {
-        assert_eq!(message.version(), Version::SEVENTH);
         assert_eq!(hex(&codec::encode(&message, Wire::Native, at(1))[4..]), format!("05044e{bytes}"));
     }
 }
@@ -891,7 +891,6 @@ fn silence_messages_keep_their_bytes() {
         encoded,
         ["0504500000", "0504500101007f00000101030600", "0504500209040100", "050511007f0000010103"]
     );
-    assert!(silence_messages().iter().all(|message| message.version() == Version::SEVENTH));
     assert_eq!(hex(&codec::to_bytes(&Record::PauseTolerance(6_000))), "04fb7017");
 }
 
@@ -929,7 +928,6 @@ fn operator_messages_keep_their_bytes() {
             "05051200000000000000000000"
         ]
     );
-    assert!(operator_messages().iter().all(|message| message.version() == Version::SEVENTH));
     let rights =
         coterie_common::OperatorRights { may_back_up: false, may_drain: true, team: Some("a".to_owned()) };
     assert_eq!(hex(&codec::to_bytes(&Rights::Operator(rights))), "020001010161");
@@ -939,7 +937,6 @@ fn operator_messages_keep_their_bytes() {
 fn state_messages_keep_their_bytes() {
     let encoded = state_messages().map(|message| hex(&codec::encode(&message, Wire::Native, at(1))[4..]));
     assert_eq!(encoded, ["05044f000900".to_owned(), format!("05044f0109{}00", "ab".repeat(32))]);
-    assert!(state_messages().iter().all(|message| message.version() == Version::SEVENTH));
 }
 
 /// Returns the nested kinds of version 7 that the tests above lack, with a value in every field.
@@ -1026,7 +1023,7 @@ fn seventh_version_matches_recorded_bytes() {
     let earlier = transfer_messages().map(|(message, _)| message).into_iter().chain(state_messages());
     for message in earlier.chain(silence_messages()).chain(operator_messages()).chain(seventh_version()) {
         let frames = codec::encode(&message, Wire::Native, at(1));
-        writeln!(lines, "{} {} {}", message.version(), kind(&message), hex(&frames[4..])).unwrap();
+        writeln!(lines, "7 {} {}", kind(&message), hex(&frames[4..])).unwrap();
         assert_eq!(codec::decode(&frames[4..]).unwrap().message, Some(message));
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bytes/messages-7.txt");
@@ -1127,7 +1124,9 @@ fn eighth_version_matches_recorded_bytes() {
     let mut lines = String::new();
     for message in eighth_version() {
         let frames = codec::encode(&message, Wire::Native, at(1));
-        writeln!(lines, "{} {} {}", message.version(), kind(&message), hex(&frames[4..])).unwrap();
+        // Version 8 only adds optional fields to these two.
+        let version = if ["Session.Problems", "Mesh.Monitor"].contains(&&*kind(&message)) { 7 } else { 8 };
+        writeln!(lines, "{version} {} {}", kind(&message), hex(&frames[4..])).unwrap();
         assert_eq!(codec::decode(&frames[4..]).unwrap().message, Some(message));
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bytes/messages-8.txt");
@@ -1142,18 +1141,14 @@ fn recorded_compressed_payload_expands() {
 }
 
 #[test]
-fn later_messages_keep_their_bytes_and_state_their_version() {
-    assert!(messages().iter().all(|message| message.version() == Version::FIRST));
+fn later_messages_keep_their_bytes() {
     let encoded = |(message, _): &(Message, &str)| hex(&codec::encode(message, Wire::Native, at(1))[4..]);
-    for (version, added) in [
-        (Version::SECOND, with_released_bytes(Version::SECOND, second_version())),
-        (Version::THIRD, with_released_bytes(Version::THIRD, third_version())),
-        (Version::FOURTH, with_released_bytes(Version::FOURTH, fourth_version())),
-        (Version::FIFTH, with_released_bytes(Version::FIFTH, fifth_version())),
-    ] {
+    for (version, messages) in
+        (2..).zip([second_version(), third_version(), fourth_version(), fifth_version()])
+    {
+        let added = with_released_bytes(Version(version), messages);
         let recorded: Vec<&str> = added.iter().map(|(_, bytes)| *bytes).collect();
         assert_eq!(added.iter().map(encoded).collect::<Vec<_>>(), recorded);
-        assert!(added.iter().all(|(message, _)| message.version() == version));
     }
 }
 

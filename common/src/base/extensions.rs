@@ -1,4 +1,4 @@
-//! The optional fields of a type of cluster version 7 or later.
+//! The optional fields at the end of a type.
 //!
 //! The binary form is positional, so a released type cannot gain a field. Each new struct therefore ends with a list of
 //! tagged values. A reader ignores the tags that it does not know, and keeps them if it encodes the struct again.

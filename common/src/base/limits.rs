@@ -28,13 +28,13 @@ pub const JSON_PEER_LIST_MAX: usize = 5_000;
 /// The maximum size of one member's tags, in bytes. Every member stores the tags of all members.
 pub const TAG_BYTES_MAX: usize = 16 << 10;
 
-/// The maximum size of all members' tags together below cluster version 5, in bytes.
+/// The maximum size of all members' tags together in an old log without allowances, in bytes.
 pub const ALL_TAGS_BYTES_MAX: usize = 512 << 10;
 
 /// The bytes of one member's tags that do not draw on [`TAG_POOL_BYTES`]. An estimate: about ten short labels.
 pub const TAG_ALLOWANCE_BYTES: usize = 256;
 
-/// The maximum size of all members' tags above their allowances, in bytes. It admits whatever version 4 admits.
+/// The maximum size of all members' tags above their allowances, in bytes. It admits whatever such an old log admits.
 pub const TAG_POOL_BYTES: usize = ALL_TAGS_BYTES_MAX;
 
 /// The maximum size of the members and their tags in a whole view, in bytes. The rest of [`MESSAGE_BYTES_MAX`] holds the
@@ -511,7 +511,7 @@ pub const INSTANCE_ID_BYTES_MAX: usize = 255;
 /// The maximum size of one registered instance with its tags and metadata, in bytes.
 pub const INSTANCE_BYTES_MAX: usize = 8 << 10;
 
-/// Replaces [`INSTANCE_BYTES_MAX`] in Consul's API, at cluster version 6. Some frameworks add a tag for each method.
+/// Replaces [`INSTANCE_BYTES_MAX`] in Consul's API. Some frameworks add a tag for each method.
 pub const CONSUL_INSTANCE_BYTES_MAX: usize = 32 << 10;
 
 /// The maximum number of registered instances of one member.

@@ -19,10 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::limits::PAUSE_TOLERANCE_MAX;
 use crate::state::shard_group::{self, Candidacy, FailingCandidacies, ShardChanges, ShardTable};
-use crate::{
-    Epoch, Feature, InstanceChanges, MemberId, RejectReason, Rejection, ServiceInstance, Version,
-    check_instances,
-};
+use crate::{Epoch, InstanceChanges, MemberId, RejectReason, Rejection, ServiceInstance, check_instances};
 
 /// A kind of record. A member has at most one record of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -39,20 +36,6 @@ impl RecordKind {
     /// Every kind.
     pub const ALL: [RecordKind; 3] =
         [RecordKind::ShardGroups, RecordKind::Instances, RecordKind::PauseTolerance];
-
-    /// Returns the feature that adds this kind.
-    pub fn feature(self) -> Feature {
-        match self {
-            RecordKind::ShardGroups => Feature::ShardGroups,
-            RecordKind::Instances => Feature::Instances,
-            RecordKind::PauseTolerance => Feature::PauseTolerance,
-        }
-    }
-
-    /// Returns the first cluster version that has this kind.
-    pub fn version(self) -> Version {
-        self.feature().version()
-    }
 
     /// Returns the kind's name, in the plural. It also names the kind's section of a snapshot, so it must not change.
     pub fn name(self) -> &'static str {
@@ -104,18 +87,6 @@ impl Record {
             Record::ShardGroups(candidacies) => candidacies,
             Record::FailingShardGroups(record) => &record.candidacies,
             Record::Instances(_) | Record::InstanceChanges(_) | Record::PauseTolerance(_) => &[],
-        }
-    }
-
-    /// Returns the first cluster version that has this form of a record.
-    pub fn version(&self) -> Version {
-        match self {
-            Record::ShardGroups(_) | Record::PauseTolerance(_) => self.kind().version(),
-            Record::Instances(instances) => {
-                instances.iter().map(ServiceInstance::version).fold(self.kind().version(), Version::max)
-            }
-            Record::InstanceChanges(_) => Feature::InstanceChanges.version(),
-            Record::FailingShardGroups(_) => Feature::FailedWork.version(),
         }
     }
 
@@ -249,21 +220,4 @@ impl TopicState {
         let TopicContent::ShardGroup(table) = &self.content;
         Some(table)
     }
-}
-
-/// Returns the rejection of a feature that `needs` a version above the cluster's `version`.
-pub fn cluster_too_old(feature: &str, needs: Version, version: Version) -> Rejection {
-    let detail = format!(
-        "{feature} need cluster version {needs}, but the cluster is at version {version}; run `coterie upgrade`"
-    );
-    Rejection::new(RejectReason::BadRequest, detail)
-}
-
-/// Returns the rejection of a feature that `needs` a version which the seeds' release lacks.
-pub fn seeds_too_old(feature: &str, needs: Version) -> Rejection {
-    let detail = format!(
-        "{feature} need cluster version {needs}, which the seeds do not support; install a newer release on them and \
-         run `coterie upgrade`"
-    );
-    Rejection::new(RejectReason::BadRequest, detail)
 }

@@ -41,7 +41,7 @@ pub enum RejectReason {
     NotAllowed,
     /// The seed has granted the member a lease, which may still be valid.
     LeaseGranted,
-    /// The member is silent, but its pause tolerance has not passed. Only votes at cluster version 7 have this reason.
+    /// The member is silent, but its pause tolerance has not passed.
     PauseTolerance,
 }
 

@@ -47,7 +47,7 @@ impl Replicated for Leaders {
         self.epoch
     }
 
-    /// Tokens rise, but below version 6 two campaigns of one member can share one. An election without a leader has no
+    /// Tokens rise, but in an old log two campaigns of one member can share one. An election without a leader has no
     /// campaigns, so its next token is a later index.
     fn can_precede(&self, later: &Self) -> bool {
         later.elections.iter().all(|(name, new)| match self.elections.get(name) {

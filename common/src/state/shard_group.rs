@@ -28,7 +28,7 @@ pub struct Candidacy {
     pub released: Vec<(u32, u64)>,
 }
 
-/// A member's candidacies, together with the failures of their work. It needs cluster version 6.
+/// A member's candidacies, together with the failures of their work.
 ///
 /// It replaces the whole record. A plain list of candidacies therefore means that nothing fails.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 //! A payload that begins with `{` is JSON. A payload that begins with [`VERSION`] is bincode, which native nodes use. A
 //! node replies in the encoding of the request.
 //!
-//! [`Message::Versions`] is the exception: native nodes send it as JSON. A node of the first version ignores a JSON
+//! [`Message::Versions`] is the exception: native nodes send it as JSON. A node of release 0.1.0 ignores a JSON
 //! message that it does not know, but closes the connection on an unknown binary one.
 
 use bytes::{BufMut, Bytes, BytesMut};

@@ -1,4 +1,4 @@
-//! Compression of the long messages that a seed sends on a session of version 7.
+//! Compression of the long messages that a seed sends on a session.
 //!
 //! ```text
 //! length | COMPRESSED | size of the original payload (4 bytes) | n (1 byte) | n plain bytes | the rest, deflated

@@ -242,24 +242,34 @@ fn module_with_children_is_a_mod_file() {
     assert!(names.is_empty(), "move each into its directory as mod.rs: {names:?}");
 }
 
-/// The files that define a version or an encoding.
+/// The files that may name a version below the oldest supported one, or that define the supported ones.
 const NAMES_VERSIONS: [&str; 4] = [
-    "common/src/base/version/",
-    "common/src/wire/message/",
+    "common/src/base/version.rs",
     "seed/src/core/entry.rs",
-    "seed/src/core/registry/encoding.rs",
+    "seed/src/core/registry/replay/",
+    "seed/src/raft/store/format.rs",
 ];
 
+/// Returns the first version in `code` that is named by a number, or by a constant that a later release leaves behind.
+fn named_version(code: &str) -> Option<String> {
+    let starts_word = |at: usize| !code[..at].ends_with(char::is_alphanumeric);
+    let numbered =
+        code.match_indices("Version(").filter(|(at, _)| starts_word(*at)).find_map(|(at, start)| {
+            code[at + start.len()..].chars().next().filter(char::is_ascii_digit).map(String::from)
+        });
+    let is_old =
+        |it: &String| it.chars().all(char::is_uppercase) && !["OLDEST", "NINTH", "LATEST"].contains(&&**it);
+    numbered.or_else(|| imported_names(code, "Version::").into_iter().find(is_old))
+}
+
 #[test]
-fn version_checks_name_their_feature() {
+fn only_replay_and_encodings_name_an_old_version() {
+    assert_eq!(["a < Version(7)", "Version::EIGHTH"].map(|it| named_version(it).is_some()), [true; 2]);
     let shipped = CRATES.iter().filter(|name| !name.starts_with("testing/"));
     for path in shipped.flat_map(|name| sources(&root().join(name).join("src"))) {
         let name = relative_path(&path);
-        if name.contains("/test") || NAMES_VERSIONS.iter().any(|allowed| name.starts_with(allowed)) {
-            continue;
+        if !name.contains("/test") && !NAMES_VERSIONS.iter().any(|allowed| name.starts_with(allowed)) {
+            assert_eq!(named_version(&code_of(&path)), None, "{name} names a version at which no node runs");
         }
-        let is_number = |it: &String| it.chars().all(char::is_uppercase) && it != "FIRST" && it != "LATEST";
-        let named = imported_names(&code_of(&path), "Version::").into_iter().find(is_number);
-        assert_eq!(named, None, "{name} names a version; use `Version::supports` with a `Feature`");
     }
 }

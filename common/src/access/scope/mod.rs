@@ -15,8 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::state::election::check_name;
 use crate::state::service::is_host;
 use crate::{
-    Feature, RejectReason, Rejection, ServiceInstance, TaggedAddress, Tags, Value, Version,
-    check_catalog_name, tag_bytes,
+    RejectReason, Rejection, ServiceInstance, TaggedAddress, Tags, Value, check_catalog_name, tag_bytes,
 };
 
 pub use pattern::Pattern;
@@ -82,12 +81,6 @@ impl Scope {
         } else {
             Ok(())
         }
-    }
-
-    /// Returns the first cluster version that accepts this scope.
-    pub(crate) fn version(&self) -> Version {
-        let has_wide_name = self.services.iter().any(|pattern| pattern.as_str().contains(['_', '.']));
-        if has_wide_name { Feature::ConsulFields.version() } else { Feature::RestrictedTokens.version() }
     }
 
     /// Checks that a member may advertise the service `name`.

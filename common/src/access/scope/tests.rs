@@ -83,7 +83,7 @@ fn default_quotas_leave_seven_eighths_of_the_cluster() {
 fn tagged_addresses_follow_the_rules_for_addresses() {
     let scope =
         Scope { services: vec!["a_*".into()], addresses: vec!["*.a.example".to_owned()], ..Scope::default() };
-    assert_eq!((scope.check(), scope.version()), (Ok(()), Version::SIXTH));
+    assert_eq!(scope.check(), Ok(()));
     for (address, is_allowed) in [
         ("grpc://10.0.0.1:9000", true),
         ("db.a.example", true),

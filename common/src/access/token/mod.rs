@@ -13,10 +13,7 @@ use crate::base::binary::{from_bytes, to_bytes};
 use crate::base::limits::SCOPE_BYTES_MAX;
 use crate::base::log_event::{hex, unhex};
 use crate::state::election::check_name;
-use crate::{
-    Address, Amounts, Feature, PublicKey, RejectReason, Rejection, Scope, SecretKey, Signature, Timestamp,
-    Version,
-};
+use crate::{Address, Amounts, PublicKey, RejectReason, Rejection, Scope, SecretKey, Signature, Timestamp};
 
 /// A join token, written in hexadecimal.
 ///
@@ -85,15 +82,6 @@ impl Restriction {
         if let Rights::Operator(rights) = &self.rights { Some(rights) } else { None }
     }
 
-    /// Returns the first version whose nodes can decode the restriction.
-    pub fn version(&self) -> Version {
-        match &self.rights {
-            Rights::ReadOnly => Feature::RestrictedTokens.version(),
-            Rights::Scoped(scope) => scope.version(),
-            Rights::Operator(_) => Feature::Operators.version(),
-        }
-    }
-
     /// Returns the size that counts against the limits, in bytes.
     pub fn size(&self) -> usize {
         to_bytes(self).len()
@@ -126,8 +114,8 @@ impl Restriction {
 pub struct TokenSummary {
     /// The token's ID, which includes its expiry.
     pub id: TokenId,
-    /// The key that signed the token. It is `None`, like `uses`, if the seeds recorded only the ID, as they do below
-    /// cluster version 5.
+    /// The key that signed the token. It is `None`, like `uses`, if the seeds recorded only the ID, as they did
+    /// in an old log.
     pub signer: Option<PublicKey>,
     /// The number of addresses that the token may admit, or [`Token::REUSABLE`].
     pub uses: Option<u32>,
@@ -143,7 +131,7 @@ pub struct TokenSummary {
     pub usage: Amounts,
     /// When a client that is not a member last presented the token to the answering seed.
     pub last_read: Option<Timestamp>,
-    /// The renewals that concern the token. They have a message of their own, which needs version 6.
+    /// The renewals that concern the token. They have a message of their own.
     #[serde(skip)]
     pub renewals: TokenRenewals,
     /// Whether the token has outlived the removal of its signer. This has a message of its own, which needs version 8.
@@ -189,7 +177,7 @@ impl Token {
     /// The value of `uses` that marks a reusable token.
     pub const REUSABLE: u32 = u32::MAX;
 
-    /// Returns whether the token admits any number of addresses. That needs the fourth cluster version.
+    /// Returns whether the token admits any number of addresses.
     pub fn is_reusable(&self) -> bool {
         self.uses == Token::REUSABLE
     }
@@ -235,11 +223,6 @@ impl Token {
     /// Returns whether the token allows only reads.
     pub fn is_read_only(&self) -> bool {
         self.restriction.as_ref().is_some_and(|restriction| restriction.rights == Rights::ReadOnly)
-    }
-
-    /// Returns the first version whose nodes can decode the token.
-    pub fn version(&self) -> Version {
-        self.restriction.as_deref().map_or(Version::FIRST, Restriction::version)
     }
 
     /// Returns whether the key in `seed` signed the token.

@@ -1,4 +1,4 @@
-//! Changes of single instances, which replace a member's whole record at version 6.
+//! Changes of single instances, which replace a member's whole record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The parts of an instance that Consul's API stores for its clients. They need cluster version 6.
+//! The parts of an instance that Consul's API stores for its clients.
 
 use std::collections::BTreeMap;
 

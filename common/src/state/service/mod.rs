@@ -107,7 +107,7 @@ pub struct ServiceUpdate {
     pub sequence: u64,
     /// The complete new state.
     pub advertisement: Advertisement,
-    /// The reasons of its unhealthy services. Any reason needs cluster version 6.
+    /// The reasons of its unhealthy services.
     pub reasons: HealthReasons,
 }
 
@@ -158,13 +158,6 @@ impl CatalogUpdate {
     pub fn new(epoch: Epoch, members: Vec<Arc<ServiceUpdate>>) -> Self {
         CatalogUpdate { epoch, members, instances: Vec::new() }
     }
-
-    /// Removes the reasons of the advertised services, which a client below version 6 cannot decode.
-    pub fn remove_reasons(&mut self) {
-        for update in self.members.iter_mut().filter(|it| !it.reasons.is_empty()) {
-            Arc::make_mut(update).reasons.clear();
-        }
-    }
 }
 
 /// Checks the name of a service. It must be one lower-case DNS label.
@@ -178,7 +171,7 @@ pub fn check_service_name(name: &str) -> Result<(), InvalidServiceName> {
     }
 }
 
-/// Checks a name that the catalog can have. Consul's API also registers names with `_` and `.`, at cluster version 6.
+/// Checks a name that the catalog can have. Consul's API also registers names with `_` and `.`.
 pub fn check_catalog_name(name: &str) -> Result<(), String> {
     if check_service_name(&name.replace(['_', '.'], "-")).is_ok() && !name.contains("..") {
         return Ok(());

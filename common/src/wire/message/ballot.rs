@@ -10,7 +10,7 @@ use super::{Cause, ClusterId, Joiner, SeedId};
 use crate::base::binary::to_bytes;
 use crate::{
     Address, Epoch, Finding, HostEvidence, Incarnation, MemberId, PublicKey, Rejection, RunId, SecretKey,
-    Signature, Version,
+    Signature,
 };
 
 /// The ID of a ballot, one round in which the seeds vote on an admission, a death or a lapse.
@@ -127,15 +127,6 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// Returns the first version that has this subject.
-    pub fn version(&self) -> Version {
-        match self {
-            Subject::Admission { .. } | Subject::Death(_) => Version::FIRST,
-            Subject::Lapse(_) => Version::FIFTH,
-            Subject::Reachability(_) => Version::SIXTH,
-        }
-    }
-
     /// Returns the subject for admitting `joiner` in place of the incarnation `replaces`.
     pub fn admission(joiner: &Joiner, replaces: Incarnation) -> Self {
         let Joiner { address, run_id, .. } = *joiner;

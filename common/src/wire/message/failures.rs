@@ -1,4 +1,4 @@
-//! The failures that the seeds know from cluster version 6, for operators.
+//! The failures that the seeds know, for operators.
 
 use serde::{Deserialize, Serialize};
 

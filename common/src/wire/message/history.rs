@@ -1,4 +1,4 @@
-//! The history of a cluster: one kind of event for every feature. It needs cluster version 6.
+//! The history of a cluster: one kind of event for every feature.
 //!
 //! Each seed derives the events from the entries that it applies, and keeps them in its snapshots. All seeds therefore have
 //! the same history. The events are stored in their binary form, so a released variant never changes.
@@ -34,25 +34,6 @@ pub struct HistoryEvent {
     pub claim: Option<String>,
     /// The credential or the address behind the request.
     pub actor: Option<Box<Actor>>,
-}
-
-impl HistoryEvent {
-    /// Returns the first version whose clients can decode the event.
-    pub fn version(&self) -> Version {
-        match self.kind {
-            EventKind::Cluster(
-                ClusterEvent::BackedUp
-                | ClusterEvent::UpgradeRequested(_)
-                | ClusterEvent::SeedLeader(..)
-                | ClusterEvent::Outage(_)
-                | ClusterEvent::LeasesStopped(_)
-                | ClusterEvent::LeasesResumed,
-            )
-            | EventKind::Member(_, MemberEvent::Retagged) => Version::SEVENTH,
-            EventKind::Member(_, MemberEvent::ExitProved(_)) => Version::EIGHTH,
-            _ => Version::SIXTH,
-        }
-    }
 }
 
 /// What an event has changed.
@@ -402,7 +383,7 @@ pub struct Gap {
 /// The answer to a [`HistoryQuery`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryPart {
-    /// The first entry at cluster version 6, or `None` below that version.
+    /// The first entry with a history. An old log has none before its upgrade.
     pub starts: Option<Moment>,
     /// The dropped parts that may have had matching events.
     pub gaps: Vec<Gap>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, RunId, Scope, Tags, Token, Version, Wire};
+use crate::{Address, RunId, Scope, Tags, Token, Wire};
 
 /// A peer that requests admission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,12 +36,5 @@ impl Joiner {
     /// Returns the tags that the joiner would have as a member: its own, and those that its token fixes.
     pub fn member_tags(&self) -> Cow<'_, Tags> {
         self.scope().map_or(Cow::Borrowed(&self.tags), |scope| Cow::Owned(scope.with_fixed_tags(&self.tags)))
-    }
-
-    /// Returns the cluster version that the joiner's admission needs.
-    ///
-    /// `Register` itself belongs to the first version, because a JSON client of any version sends its token as text.
-    pub fn version(&self) -> Version {
-        self.token.as_ref().map_or(Version::FIRST, |token| token.version())
     }
 }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterId, MemberChange, Rumor, RumorId, SyncMessage};
-use crate::{Address, Incarnation, MemberId, Rejection, RunId, Version};
+use crate::{Address, Incarnation, MemberId, Rejection, RunId};
 
 /// A message between neighbours.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -93,30 +93,6 @@ pub enum LinkMessage {
     // ---- version 7 ----
     /// An operator's request with a permit or with options. Like `ChangeRequest`, it is never sent on a link.
     Change(super::ChangeMessage),
-}
-
-impl LinkMessage {
-    /// Returns the first version that has this message.
-    pub fn version(&self) -> Version {
-        match self {
-            LinkMessage::Hello { .. }
-            | LinkMessage::Gossip(_)
-            | LinkMessage::Recent(_)
-            | LinkMessage::Want(_)
-            | LinkMessage::SuspectRequest { .. }
-            | LinkMessage::SuspectResponse { .. }
-            | LinkMessage::SuspectUndecided { .. }
-            | LinkMessage::RoundTripRequest(_)
-            | LinkMessage::RoundTrip(_) => Version::FIRST,
-            LinkMessage::ChangeRequest(MemberChange::Draining(_) | MemberChange::Tags(_))
-            | LinkMessage::ChangeResult(_) => Version::FOURTH,
-            LinkMessage::ChangeRequest(MemberChange::Drain { .. }) | LinkMessage::Campaigns(_) => {
-                Version::FIFTH
-            }
-            LinkMessage::Sync(_) => Version::SIXTH,
-            LinkMessage::Change(_) => Version::SEVENTH,
-        }
-    }
 }
 
 /// The event that started a suspicion of a member.

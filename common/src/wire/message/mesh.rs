@@ -212,32 +212,6 @@ pub enum MeshMessage {
     Exit(Box<super::ExitReport>),
 }
 
-impl MeshMessage {
-    /// Returns the first version that has this message.
-    pub fn version(&self) -> Version {
-        match self {
-            MeshMessage::Hello(_)
-            | MeshMessage::Reply { .. }
-            | MeshMessage::DeathProposal(_)
-            | MeshMessage::Soft(_)
-            | MeshMessage::Repair { .. }
-            | MeshMessage::Directory(_)
-            | MeshMessage::LeaderGone { .. }
-            | MeshMessage::VotePending { .. }
-            | MeshMessage::NoVotePending { .. } => Version::FIRST,
-            MeshMessage::LapseProposal(_) | MeshMessage::NoVotePendingAfter { .. } => Version::FIFTH,
-            MeshMessage::ReachabilityProposal(_) | MeshMessage::Renewal(_) | MeshMessage::Actor { .. } => {
-                Version::SIXTH
-            }
-            MeshMessage::MemberReturned(_) | MeshMessage::Monitor(_) => Version::SEVENTH,
-            MeshMessage::Exit(_) => Version::EIGHTH,
-            MeshMessage::Request { forwarded, .. } => forwarded.version(),
-            MeshMessage::RegisterProposal(proposal) => proposal.joiner.version(),
-            MeshMessage::Vote(reply) => reply.vote.subject.version(),
-        }
-    }
-}
-
 /// A request that a seed forwards to the leader for one of its sessions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ForwardedRequest {
@@ -274,20 +248,6 @@ impl ForwardedRequest {
     /// Returns whether only an operator can make this request.
     pub fn is_of_operator(&self) -> bool {
         !matches!(self, Self::Register(_) | Self::Own(_) | Self::Report { .. } | Self::Note(_))
-    }
-
-    /// Returns the first version that has this request.
-    pub fn version(&self) -> Version {
-        match self {
-            ForwardedRequest::Upgrade(_) => Version::SECOND,
-            ForwardedRequest::LargeViews => Version::FIFTH,
-            ForwardedRequest::Note(note) => note.version(),
-            ForwardedRequest::Own(request) => request.version(),
-            ForwardedRequest::Revoke(revocation) => revocation.revoked.version(),
-            ForwardedRequest::Register(joiner) => joiner.version(),
-            ForwardedRequest::Seeds { change, .. } => change.version(),
-            ForwardedRequest::Report { .. } => Version::FIRST,
-        }
     }
 }
 

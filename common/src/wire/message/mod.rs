@@ -95,7 +95,7 @@ pub use token_record::TokenRecordMessage;
 pub use transfer::{ContentDigest, TransferMessage};
 
 use crate::base::limits::{LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
-use crate::{Address, Build, Epoch, Incarnation, MemberId, RunId, Timestamp, Version};
+use crate::{Address, Build, Epoch, Incarnation, MemberId, RunId, Timestamp};
 
 /// Any message that a frame can carry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -143,27 +143,6 @@ pub enum Message {
 }
 
 impl Message {
-    /// Returns the frame by which this program states the versions up to `max`. The first version has no such frame.
-    pub fn announcement(max: Version) -> Option<Message> {
-        (max > Version::FIRST).then(|| Message::Versions(Build::own(max)))
-    }
-
-    /// Returns the first version that has this message. A node sends it only to a node that supports that version.
-    pub fn version(&self) -> Version {
-        match self {
-            Message::Session(message) => message.version(),
-            Message::Mesh(message) => message.version(),
-            Message::Link(message) => message.version(),
-            Message::Ping { .. }
-            | Message::Pong { .. }
-            | Message::Close(_)
-            | Message::Log(_)
-            | Message::ConfirmedRequest(_)
-            | Message::ConfirmedAt { .. }
-            | Message::Versions(_) => Version::FIRST,
-        }
-    }
-
     /// Returns the maximum size of this message in binary form. Only a seed's views, catalogs and history may be large.
     pub fn bytes_max(&self) -> usize {
         use SessionMessage::{Catalog, InstanceChanges, Instances, List, Registered, Whole};

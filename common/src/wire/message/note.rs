@@ -52,9 +52,4 @@ impl Note {
             _ => None,
         }
     }
-
-    /// Returns the first version that has this note.
-    pub fn version(&self) -> Version {
-        if matches!(self, Note::OtherToken(..)) { Version::EIGHTH } else { Version::SEVENTH }
-    }
 }

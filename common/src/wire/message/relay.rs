@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A message that replaces `SessionMessage::Broadcast` between a seed and a peer of version 6.
+/// A message by which a seed passes an observer's broadcast to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Relay {
     /// Seed: asks the peer to broadcast a message as its own.

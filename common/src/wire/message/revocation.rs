@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterId, SeedId};
 use crate::base::binary::to_bytes;
-use crate::{MemberId, PublicKey, SecretKey, Signature, TokenId, Version};
+use crate::{MemberId, PublicKey, SecretKey, Signature, TokenId};
 
 /// The target of a revocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -31,14 +31,6 @@ impl Revoked {
         match self {
             Revoked::Member(member) | Revoked::MemberOnly(member) => Some(member),
             Revoked::Token(_) => None,
-        }
-    }
-
-    /// Returns the first version that has this kind of revocation.
-    pub fn version(self) -> Version {
-        match self {
-            Revoked::Member(_) | Revoked::Token(_) => Version::FIRST,
-            Revoked::MemberOnly(_) => Version::FOURTH,
         }
     }
 }

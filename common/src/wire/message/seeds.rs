@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{PublicKey, Version};
+use crate::PublicKey;
 
 /// A seed's ID in the Raft log.
 ///
@@ -78,14 +78,6 @@ impl SeedChange {
             | SeedChange::Remove(address)
             | SeedChange::RemoveKeepingTokens(address)
             | SeedChange::Replace { address, .. } => address,
-        }
-    }
-
-    /// Returns the first version that has this change.
-    pub fn version(&self) -> Version {
-        match self {
-            SeedChange::Add { .. } | SeedChange::Remove(_) | SeedChange::Replace { .. } => Version::FIRST,
-            SeedChange::RemoveKeepingTokens(_) => Version::EIGHTH,
         }
     }
 }

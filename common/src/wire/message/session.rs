@@ -69,7 +69,7 @@ pub enum SessionMessage {
         /// The requester's address, if it gave one. The answer omits this member.
         requester: Option<Address>,
     },
-    /// Seed: answers `ListRequest`. For a member of version 5, the whole `Catalog` precedes it.
+    /// Seed: answers `ListRequest`. For a member, the whole `Catalog` precedes it.
     List(SharedRoster),
     /// Seed: pushes the changes since `previous`.
     Changes {
@@ -118,7 +118,7 @@ pub enum SessionMessage {
     Neighbours(Links),
     /// Seed: orders the peer to dial this address, to repair a split overlay.
     Dial(Address),
-    /// Observer: requests a broadcast. Seed: passes that request to a peer below version 6.
+    /// Observer: requests a broadcast.
     Broadcast {
         /// The content to broadcast.
         content: Bytes,
@@ -365,101 +365,6 @@ impl SessionMessage {
             SessionMessage::Tokens(part) => !part.is_empty(),
             SessionMessage::Backup(Ok(part)) => !part.is_empty(),
             _ => false,
-        }
-    }
-
-    /// Returns the first version that has this message.
-    pub fn version(&self) -> Version {
-        match self {
-            SessionMessage::Register(_)
-            | SessionMessage::Registered(_)
-            | SessionMessage::Open { .. }
-            | SessionMessage::Observe { .. }
-            | SessionMessage::ListRequest { .. }
-            | SessionMessage::List(_)
-            | SessionMessage::Changes { .. }
-            | SessionMessage::ChangesSince(_)
-            | SessionMessage::Whole { .. }
-            | SessionMessage::Hint { .. }
-            | SessionMessage::Report(_)
-            | SessionMessage::Rejected { .. }
-            | SessionMessage::TagsRejected { .. }
-            | SessionMessage::Neighbours(_)
-            | SessionMessage::Dial(_)
-            | SessionMessage::Broadcast { .. }
-            | SessionMessage::BroadcastResult(_)
-            | SessionMessage::Confirm(_)
-            | SessionMessage::Confirmed { .. }
-            | SessionMessage::EvidenceRequest(_)
-            | SessionMessage::Evidence(_)
-            | SessionMessage::Seeds { .. }
-            | SessionMessage::SeedsChanged(_)
-            | SessionMessage::StatusRequest
-            | SessionMessage::Status(_)
-            | SessionMessage::Cluster(_)
-            | SessionMessage::SilenceMax(_)
-            | SessionMessage::PingEvery(_)
-            | SessionMessage::Leads(_)
-            | SessionMessage::OverlayRequest
-            | SessionMessage::Overlay(_)
-            | SessionMessage::ProgressRequest
-            | SessionMessage::Progress(_)
-            | SessionMessage::HealthScore(_)
-            | SessionMessage::PastRequest
-            | SessionMessage::Past(_)
-            | SessionMessage::Authorize(_)
-            | SessionMessage::Revocation(_)
-            | SessionMessage::Lease(_) => Version::FIRST,
-            SessionMessage::ClusterVersion(_)
-            | SessionMessage::Upgrade(_)
-            | SessionMessage::Upgraded(_)
-            | SessionMessage::ViewDigest(_)
-            | SessionMessage::ReportsRequest
-            | SessionMessage::Reports(_)
-            | SessionMessage::BackupRequest { .. }
-            | SessionMessage::Backup(_) => Version::SECOND,
-            SessionMessage::Leaders { .. } | SessionMessage::CampaignsUpdated { .. } => Version::THIRD,
-            SessionMessage::Catalog(update) if update.members.iter().any(|it| !it.reasons.is_empty()) => {
-                Version::SIXTH
-            }
-            SessionMessage::Catalog(_) | SessionMessage::ServicesRejected { .. } => Version::FOURTH,
-            SessionMessage::Instances(records)
-                if records.iter().flat_map(|it| &it.instances).any(|it| it.has_extension()) =>
-            {
-                Version::SIXTH
-            }
-            SessionMessage::Outages(_)
-            | SessionMessage::ShardGroupsRequest
-            | SessionMessage::Instances(_)
-            | SessionMessage::Scope(_)
-            | SessionMessage::CampaignsRefused { .. }
-            | SessionMessage::ServicesRefused { .. }
-            | SessionMessage::TokensRequest
-            | SessionMessage::ReadsServices(_)
-            | SessionMessage::CompactChanges { .. }
-            | SessionMessage::Tokens(_)
-            | SessionMessage::EnableLargeViews
-            | SessionMessage::CapacityRequest
-            | SessionMessage::Capacity(_)
-            | SessionMessage::ShardGroups(_) => Version::FIFTH,
-            SessionMessage::Relay(_) | SessionMessage::InstanceChanges(_) | SessionMessage::Failures(_) => {
-                Version::SIXTH
-            }
-            SessionMessage::Renewal(_) | SessionMessage::History(_) | SessionMessage::SeedsRequest => {
-                Version::SIXTH
-            }
-            SessionMessage::Transfer(_)
-            | SessionMessage::State(_)
-            | SessionMessage::Silence(_)
-            | SessionMessage::Operator(_)
-            | SessionMessage::Problems(_) => Version::SEVENTH,
-            SessionMessage::Exit(_) | SessionMessage::TokenRecord(_) => Version::EIGHTH,
-            SessionMessage::ChangeSeeds(change) => change.version(),
-            SessionMessage::RecordUpdated(answer) => answer.kind.version(),
-            SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
-            SessionMessage::Topic(update) => update.topic.kind.version(),
-            SessionMessage::Own(request) => request.version(),
-            SessionMessage::Revoke(revoked) => revoked.version(),
         }
     }
 }

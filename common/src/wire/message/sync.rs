@@ -1,4 +1,4 @@
-//! The messages by which neighbours of version 6 compare their broadcasts and repair gaps.
+//! The messages by which neighbours compare their broadcasts and repair gaps.
 //!
 //! ```text
 //!   | Summary(what I hold of each origin) --> |   all origins on a new link, and later the changed ones
@@ -63,7 +63,7 @@ pub struct Span {
 pub struct OriginSummary {
     /// The origin.
     pub origin: MemberId,
-    /// The origin's latest statement that the member has. Origins before version 6 make none.
+    /// The origin's latest statement that the member has. An origin with the JSON protocol makes none.
     pub head: Option<Head>,
     /// The span of the broadcasts that the member can supply. It may lack some within the span.
     pub held: Option<Span>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coterie_common::base::clock::Clock;
 use coterie_common::base::limits::RELEASES_PER_UPDATE_MAX;
 use coterie_common::net::Failure;
-use coterie_common::state::record::{Record, RecordKind, RecordUpdate};
+use coterie_common::state::record::{Record, RecordUpdate};
 use coterie_common::state::shard_group::{Candidacy, ShardTable};
 use coterie_common::wire::message::{
     BallotId, Cause, ClusterId, Joiner, OwnAction, OwnRequest, SeedId, SeedRecord, Stages, Subject, Vote,
@@ -33,7 +33,7 @@ impl BalancedGroup {
         group.registry.set_voter_sets(0, vec![[SEED].into()]);
         let seed = SeedRecord { address: "127.0.0.1:5011".to_owned(), directory_id: Some(1), key: None };
         group.apply(Body::Bootstrap { cluster: ClusterId([1; 16]), seeds: [(SEED, seed)].into() });
-        group.apply(Body::Upgrade(RecordKind::ShardGroups.version()));
+        group.apply(Body::Upgrade(coterie_common::Version::LATEST));
         (1..=candidates).for_each(|port| group.add_candidate(port));
         // The first candidate got every shard, and must release all but its share.
         let table = table(&group.registry);

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use coterie_common::Version;
 use coterie_simulator::check::marks::Marks;
 use coterie_simulator::model::host::Host;
 use coterie_simulator::model::machine::CpuModel;

@@ -149,6 +149,5 @@ mod tests {
         assert_eq!(from_bytes::<ServiceInstance>(&to_bytes(&extended)).unwrap(), extended);
         let json = serde_json::to_string(&extended).unwrap();
         assert_eq!(serde_json::from_str::<ServiceInstance>(&json).unwrap(), basic);
-        assert_eq!(to_bytes(&Arc::new(extended).without_extension()), to_bytes(&basic));
     }
 }

@@ -1,4 +1,4 @@
-//! Instances with an ID, an address, tags, metadata and a weight. They need cluster version 5.
+//! Instances with an ID, an address, tags, metadata and a weight.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +14,7 @@ use crate::base::limits::{
     INSTANCE_ID_BYTES_MAX, INSTANCES_PER_MEMBER_MAX,
 };
 use crate::base::short_line::{is_short_line, short_line};
-use crate::{Epoch, EventLine, Feature, MemberId, Version};
+use crate::{Epoch, EventLine, MemberId};
 
 mod encoding;
 
@@ -77,7 +77,7 @@ pub struct ServiceInstance {
     /// Whether this instance alone is in maintenance mode.
     pub is_draining: bool,
     /// Why the instance is not healthy, such as `ready: status 503`. It is one line of at most 64 bytes, which every
-    /// member can read. A cluster below version 6 drops it.
+    /// member can read.
     pub reason: Option<String>,
     /// The fields that only Consul's API shows, if any is set.
     #[doc(hidden)]
@@ -164,33 +164,6 @@ impl ServiceInstance {
     pub fn check_for_catalog(&self) -> Result<(), ServiceError> {
         check_catalog_name(&self.service).map_err(ServiceError::Invalid)?;
         self.check_fields(CONSUL_INSTANCE_BYTES_MAX)
-    }
-
-    /// Returns the first cluster version that can store this instance.
-    #[doc(hidden)]
-    pub fn version(&self) -> Version {
-        let is_basic = !self.has_extension() && !self.service.contains(['_', '.']);
-        if is_basic && self.size() <= INSTANCE_BYTES_MAX {
-            Feature::Instances.version()
-        } else {
-            Feature::ConsulFields.version()
-        }
-    }
-
-    /// Returns whether the instance has a field that a node below version 6 cannot decode.
-    #[doc(hidden)]
-    pub fn has_extension(&self) -> bool {
-        self.consul.is_some() || self.reason.is_some()
-    }
-
-    /// Returns the instance without the fields of version 6.
-    #[doc(hidden)]
-    pub fn without_extension(self: &Arc<Self>) -> Arc<Self> {
-        if self.has_extension() {
-            Arc::new(ServiceInstance { consul: None, reason: None, ..Self::clone(self) })
-        } else {
-            Arc::clone(self)
-        }
     }
 
     /// Returns whether both instances receive the same requests.
@@ -325,16 +298,6 @@ pub struct MemberInstances {
 }
 
 impl MemberInstances {
-    /// Returns the record for a client of version 5, which gets each instance without its extension.
-    pub fn for_fifth_version(self: &Arc<Self>) -> Arc<Self> {
-        if self.instances.iter().any(|it| it.has_extension()) {
-            let instances = self.instances.iter().map(ServiceInstance::without_extension).collect();
-            Arc::new(MemberInstances { instances, ..**self })
-        } else {
-            Arc::clone(self)
-        }
-    }
-
     /// Returns the `INSTANCES` line for the event log. `epoch` is that of a view that has the instances.
     pub fn line(&self, epoch: Epoch) -> EventLine {
         EventLine::new("INSTANCES")
@@ -472,16 +435,16 @@ mod tests {
     }
 
     #[test]
-    fn wider_name_and_larger_size_need_version_6() {
+    fn wider_name_and_larger_size_are_only_for_consul() {
         let sized = |bytes: usize| web().with_tag("a".repeat(bytes - web().size() - 3));
-        assert_eq!(sized(INSTANCE_BYTES_MAX).version(), Version::FIFTH);
+        assert_eq!(sized(INSTANCE_BYTES_MAX).check(), Ok(()));
         for instance in [
             ServiceInstance::new("node_exporter", 1),
             ServiceInstance::new("go.micro.server", 1),
             sized(INSTANCE_BYTES_MAX + 1),
             sized(CONSUL_INSTANCE_BYTES_MAX),
         ] {
-            assert_eq!((instance.check_for_catalog(), instance.version()), (Ok(()), Version::SIXTH));
+            assert_eq!(instance.check_for_catalog(), Ok(()));
             assert!(instance.check().is_err());
         }
         std::assert_matches!(

@@ -85,7 +85,7 @@ impl<'de> Deserialize<'de> for OwnRequest {
 mod tests {
     use super::*;
     use crate::base::binary::from_bytes;
-    use crate::{Address, Incarnation, SecretKey, Version};
+    use crate::{Address, Incarnation, SecretKey};
 
     #[test]
     fn signature_covers_the_claims() {
@@ -93,7 +93,7 @@ mod tests {
         let leave = OwnAction::Leave(MemberId { address, incarnation: Incarnation(2) });
         let request = OwnRequest::with_claims(&key, leave, Claims::single(Claims::MEMBER, "why"));
         let decoded: OwnRequest = from_bytes(&to_bytes(&request)).unwrap();
-        assert_eq!((&decoded, decoded.version()), (&request, Version::SIXTH));
+        assert_eq!(decoded, request);
         assert!(decoded.is_signed_by(key.public().run_id(address)));
         for claims in [Claims::default(), Claims::single(Claims::MEMBER, "other")] {
             assert!(!OwnRequest { claims, ..request.clone() }.is_signed_by(key.public().run_id(address)));

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::history::Claims;
 use crate::state::record::RecordUpdate;
-use crate::{CampaignUpdate, Epoch, Member, MemberId, Proof, RunId, SecretKey, ServiceUpdate, Tags, Version};
+use crate::{CampaignUpdate, Epoch, Member, MemberId, Proof, RunId, SecretKey, ServiceUpdate, Tags};
 use encoding::signed_bytes;
 
 /// A member's action, signed with the key from which its run ID is derived.
@@ -17,7 +17,7 @@ use encoding::signed_bytes;
 pub struct OwnRequest {
     /// The requested action.
     pub action: OwnAction,
-    /// The causes that the member states for it. Any claim needs cluster version 6.
+    /// The causes that the member states for it.
     pub claims: Claims,
     proof: Proof,
 }
@@ -47,7 +47,7 @@ pub enum OwnAction {
 }
 
 impl OwnAction {
-    /// Returns the action for `update`. It needs cluster version 6 only if a campaign has `failed`.
+    /// Returns the action for `update`. It names failures only if a campaign has `failed`.
     pub fn campaigns(update: CampaignUpdate, failed: Vec<u64>) -> Self {
         if failed.is_empty() {
             OwnAction::Campaigns(update)
@@ -101,19 +101,6 @@ impl OwnRequest {
             | OwnAction::Record(_) => false,
             OwnAction::Update(update) => current.updated != update.after,
         }
-    }
-
-    /// Returns the first version that has this request.
-    pub fn version(&self) -> Version {
-        let of_action = match &self.action {
-            OwnAction::Services(update) if !update.reasons.is_empty() => Version::SIXTH,
-            OwnAction::Leave(_) | OwnAction::Update(_) => Version::FIRST,
-            OwnAction::Campaigns(_) => Version::THIRD,
-            OwnAction::Services(_) => Version::FOURTH,
-            OwnAction::FailedCampaigns { .. } => Version::SIXTH,
-            OwnAction::Record(update) => update.record.version(),
-        };
-        if self.claims.is_empty() { of_action } else { of_action.max(Version::SIXTH) }
     }
 
     /// Returns whether the member with `run_id` signed the request.

@@ -5,52 +5,30 @@
 //! - The Raft log holds the *cluster version*. It governs the seeds, the log and the store. Only an operator raises it.
 //! - Each session and each link uses the highest version that both of its ends support, whatever the cluster version.
 //!
-//! A node states its range in a [`Message::Versions`] frame before any other. A node that states none supports only
-//! [`Version::FIRST`]. Pings, pongs, closes and that frame are the same in every version.
+//! A program supports the versions from [`Version::OLDEST`], so it runs beside the previous release only. A node states its
+//! range in a [`Message::Versions`] frame before any other. Pings, pongs, closes and that frame are the same in every
+//! version, so a probe needs no range.
 //!
-//! To add a version, append variants and never change a released type. Return the new version from
-//! [`Message::version`] for each new message. Every change to the rules of the registry needs a new version too. List
-//! each addition as a [`Feature`].
-//!
-//! The versions up to [`Version::EIGHTH`] are frozen, so new messages and entries go into version 9. A new feature adds
-//! one variant to `SessionMessage`, which wraps an enum of the feature's messages. Each new struct ends with
-//! [`Extensions`], so that it can gain optional fields.
+//! The versions up to [`Version::EIGHTH`] are frozen, so new messages, entries and rules of the registry go into version 9.
+//! Append variants, and never change a released type. A new feature adds one variant to `SessionMessage`, which wraps an
+//! enum of the feature's messages. Each new struct ends with [`Extensions`], so that it can gain optional fields.
 //!
 //! [`Extensions`]: crate::base::extensions::Extensions
 //! [`Message::Versions`]: crate::Message::Versions
-//! [`Message::version`]: crate::Message::version
-
-mod features;
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use features::Feature;
-
 /// The maximum length of a release name, in bytes.
 pub const RELEASE_BYTES_MAX: usize = 64;
 
-/// A version of the protocol, the log and the store. [`Feature`] lists what each one adds.
+/// A version of the protocol, the log and the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Version(pub u8);
 
 impl Version {
-    /// The version of a node that states no range.
-    pub const FIRST: Version = Version(1);
-    /// The second version.
-    pub const SECOND: Version = Version(2);
-    /// The third version.
-    pub const THIRD: Version = Version(3);
-    /// The highest version of release 0.1.1.
-    pub const FOURTH: Version = Version(4);
-    /// The highest version of release 0.2.0.
-    pub const FIFTH: Version = Version(5);
-    /// The highest version of release 0.3.0.
-    pub const SIXTH: Version = Version(6);
-    /// The highest version of release 0.4.0.
-    pub const SEVENTH: Version = Version(7);
     /// The highest version of release 0.5.0.
     pub const EIGHTH: Version = Version(8);
     /// The version of release 0.6.0.
@@ -62,8 +40,9 @@ impl Version {
 }
 
 impl Default for Version {
+    /// Returns the version of a node that states no range, as release 0.1.0 does.
     fn default() -> Self {
-        Version::FIRST
+        Version(1)
     }
 }
 
@@ -141,7 +120,7 @@ impl Build {
     /// Returns whether the range is not empty and the release name is safe to print.
     pub(crate) fn is_valid(&self) -> bool {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".+-".contains(&byte);
-        (Version::FIRST..=self.versions.max).contains(&self.versions.min)
+        (Version::default()..=self.versions.max).contains(&self.versions.min)
             && (1..=RELEASE_BYTES_MAX).contains(&self.release.len())
             && self.release.bytes().all(is_plain)
     }
