@@ -1,4 +1,4 @@
-//! A gossipsub member for `lab broadcast`.
+//! A gossipsub member for `cargo benchmark broadcast`.
 //!
 //! Usage: `gossipsub-member secure|insecure PORT [PORT_TO_DIAL...]`. All ports are on loopback.
 //!
