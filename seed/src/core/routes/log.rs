@@ -243,7 +243,8 @@ impl Seed {
         if self.registry.voter_sets() != registry.voter_sets() {
             self.voter.leases.handle_voters_changed(self.cx.now);
         }
-        let had_large_views = self.registry.has_large_views();
+        // An empty seed has had no other limits, and its cluster may have started with these.
+        let had_large_views = self.registry.has_large_views() || self.registry.cluster().is_none();
         self.registry = registry;
         self.announce_large_views(had_large_views);
         if let Some(cluster) = self.registry.cluster() {
