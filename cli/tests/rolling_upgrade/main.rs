@@ -366,6 +366,8 @@ fn upgrade_under_load(secure: bool) {
     }
     mixed.restart_seed(0, &new);
     mixed.restart_seed(2, &new);
+    mixed.wait_for_agreement();
+    mixed.check_old_commands();
 
     let old_peer = mixed.cluster.peers()[0];
     let mut upgraded = None;

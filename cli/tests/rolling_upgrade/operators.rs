@@ -52,6 +52,17 @@ impl Mixed {
         self.drained = Some(peer);
     }
 
+    /// Checks that the release's commands still use the features of the first seed, which runs the new program.
+    pub(crate) fn check_old_commands(&self) {
+        let seed = format!("--seed {}{}", self.cluster.address(0), self.token_option("alice"));
+        for (command, expected) in
+            [("backup save old.backup", "old.backup"), ("shards", "work"), ("members", "new-disk")]
+        {
+            let printed = self.succeed(&self.old, &format!("{command} {seed}"));
+            assert!(printed.contains(expected), "{command}: {printed}");
+        }
+    }
+
     /// Checks that the drain has kept its reason, and each token its rights. The peer then takes work again.
     pub(crate) fn end_drain_as_operator(&mut self) {
         let Some(peer) = self.drained.take() else { return };

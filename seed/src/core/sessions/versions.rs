@@ -21,13 +21,17 @@ impl Sessions {
     ///
     /// The seed states its own versions in return only if they share one. The client would otherwise report the mismatch
     /// itself, and an earlier release names no remedy.
+    ///
+    /// The stated range begins with the client's. A command of 0.5.0 uses a feature only if the range contains the version that
+    /// added it, and this seed has all of those.
     pub(crate) fn set_build(&mut self, cx: &mut Context, id: SessionId, build: Build) {
         let session = self.session(id);
         if session.build.is_some() {
             return;
         }
-        let own = Build::own(cx.config.max_version);
+        let mut own = Build::own(cx.config.max_version);
         let is_compatible = own.versions.negotiate(build.versions).is_ok();
+        own.versions.min = own.versions.min.min(build.versions.min);
         session.build = Some(build);
         if is_compatible {
             cx.emit(Effect::Send { to: id, message: Message::Versions(own) });
