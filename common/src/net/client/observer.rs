@@ -204,7 +204,8 @@ impl Observer {
                         self.record_progress();
                         continue;
                     }
-                    Message::Pong { ready, .. } => return self.check_cluster_version(ready).map(|()| None),
+                    // A pong can overtake the cluster version, so it proves nothing about that.
+                    Message::Pong { .. } => return Ok(None),
                     Message::Close(CloseReason::Rejected(reason)) if is_missing_credential(&reason) => {
                         return Err(SeedFailureKind::NoCredential.at(&self.name, &reason));
                     }
