@@ -33,6 +33,7 @@ impl Seed {
         let sender = match message {
             SessionMessage::Cluster(Some(_)) => return true,
             SessionMessage::Open { member, .. } => Some(member.address),
+            SessionMessage::Authorize(credentials) => credentials.member,
             SessionMessage::Register(joiner) => Some(joiner.address),
             _ => None,
         };
