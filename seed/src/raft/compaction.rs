@@ -29,8 +29,9 @@ pub(super) async fn run(raft: Raft, store: Store) {
         {
             let _ = raft.trigger().purge_log(last).await;
         }
-        if store.log_bytes(snapshot_end..applied_end) >= SNAPSHOT_AFTER_BYTES.max(snapshot_size)
-            && requested_after.replace(snapshot_end) != Some(snapshot_end)
+        // The state machine declines while the log is outdated, so each further multiple of the size repeats the request.
+        let multiple = store.log_bytes(snapshot_end..applied_end) / SNAPSHOT_AFTER_BYTES.max(snapshot_size);
+        if multiple > 0 && requested_after.replace((snapshot_end, multiple)) != Some((snapshot_end, multiple))
         {
             let _ = raft.trigger().snapshot().await;
         }
