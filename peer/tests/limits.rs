@@ -8,7 +8,7 @@ use coterie_common::base::limits::{
     VIA_BYTES_MAX,
 };
 use coterie_common::wire::message::{
-    Cause, CloseReason, ClusterId, LinkMessage, Registration, Roster, Rumor, RumorId, SessionMessage,
+    Cause, CloseReason, ClusterId, LinkMessage, Registration, Relay, Roster, Rumor, RumorId, SessionMessage,
 };
 use coterie_common::{
     Address, Build, Change, Epoch, Event, Finding, HostEvidence, Incarnation, Instant, Member, MemberId,
@@ -248,9 +248,13 @@ fn oversized_via_name_is_dropped() {
         peer.step(Instant::START, Input::Frame { connection, wire: Wire::Native, message });
         assert_eq!(peer.counters().get(counter), Some(&1), "{counter}");
     }
-    let say = SessionMessage::Broadcast { content: rumor.content, via: rumor.via.unwrap_or_default() };
+    let say = SessionMessage::Relay(Relay::Request {
+        number: 1,
+        content: rumor.content,
+        via: rumor.via.unwrap_or_default(),
+    });
     let seed = SeedSlot(0);
-    assert_eq!(peer.step(Instant::START, Input::Session { seed, message: Message::Session(say) }), []);
+    peer.step(Instant::START, Input::Session { seed, message: Message::Session(say) });
     assert_eq!(peer.counters().get("messages_unfit"), Some(&1));
 }
 

@@ -267,10 +267,6 @@ impl Player {
                 via: words.at(2).to_owned(),
                 content: words.from(3).text().into(),
             }),
-            "broadcast" => SessionMessage::Broadcast {
-                via: words.at(1).to_owned(),
-                content: words.from(2).text().into(),
-            },
             other => panic!("unknown seed message {other:?}"),
         })
     }

@@ -134,7 +134,7 @@ def parse_arguments() -> argparse.Namespace:
         print("The case container is SKIPPED, because no Docker engine answers.")
         selected.remove("container")
     if selected & {"rust", "stopped"} and not (arguments.rust_leader and arguments.rust_leader.is_file()):
-        parser.error("the cases rust and stopped need a program in --rust-leader; see testing/bench/README.md")
+        parser.error("the cases rust and stopped need a program in --rust-leader; see docs/internals/benchmarks.md")
     for tool, users in (("etcd", set(COMPARED_WITH_ETCD)), ("go", GO_CASES), ("node", {"node"})):
         if selected & users and not shutil.which(tool):
             parser.error(f"the case {min(selected & users)} needs {tool} on the PATH; see testing/bench/README.md")

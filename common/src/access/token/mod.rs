@@ -53,7 +53,7 @@ pub enum Rights {
     Scoped(Arc<Scope>),
 
     // ---- version 7 ----
-    /// Read, and do an operator's daily work. An older node cannot decode this variant, so it rejects the token.
+    /// Read, and do an operator's daily work.
     Operator(OperatorRights),
 }
 
@@ -134,7 +134,7 @@ pub struct TokenSummary {
     /// The renewals that concern the token. They have a message of their own.
     #[serde(skip)]
     pub renewals: TokenRenewals,
-    /// Whether the token has outlived the removal of its signer. This has a message of its own, which needs version 8.
+    /// Whether the token has outlived the removal of its signer. This has a message of its own.
     #[serde(skip)]
     pub is_kept: bool,
 }

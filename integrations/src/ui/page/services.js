@@ -10,10 +10,8 @@ const INSTANCES_MAX = 12;
 /** The same for all members of one table together. */
 const TABLE_INSTANCES_MAX = 300;
 
-/** Returns the instances of a member. A node of an earlier release sends only `services`. */
-export const instancesOf = ({ instances, services = {}, draining = false }) => instances
-  ?? Object.entries(services).map(([service, { port, healthy }]) => (
-    { service, id: service, port, draining, health: healthy ? 'healthy' : 'unhealthy' }));
+/** Returns the instances of a member. */
+export const instancesOf = ({ instances = [] }) => instances;
 
 /** Returns whether an instance gets requests. */
 export const isAvailable = ({ health, draining }) => health !== 'unhealthy' && !draining;

@@ -140,7 +140,6 @@ impl Peer {
             SessionMessage::Dial(address) => {
                 self.overlay.repair(&mut self.cx, &self.membership, address);
             }
-            SessionMessage::Broadcast { content, via } => _ = self.broadcast(content, Some(via)),
             SessionMessage::Relay(Relay::Request { number, content, via }) => {
                 // A leave waits only for earlier broadcasts, so the seed must choose another peer.
                 let stays = self.membership.is_member() && self.stop_deadline.is_none();

@@ -12,7 +12,7 @@ const NO_PORT: &str = "none";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Declaration {
     pub(super) instance: ServiceInstance,
-    /// Whether the instance is only a name and a port, which cluster version 4 can store.
+    /// Whether the instance is only a name and a port, which an advertisement can hold.
     pub(super) is_plain: bool,
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct ServiceArgs {
     ///
     /// Attributes may follow each NAME:PORT: `id=ID`, `address=HOST`, `weight=N`, and any number of `tag=TAG` and
     /// `meta.KEY=VALUE`, as in `web:8001,id=web-1,tag=canary,web:8002,id=web-2`. Write a comma in a value as `\,`. The
-    /// port `none` declares an instance without a port. Attributes and `none` need cluster version 5.
+    /// port `none` declares an instance without a port.
     #[arg(long, value_name = "NAME:PORT", env = "COTERIE_SERVICE", value_parser = parse_declarations)]
     #[arg(help_heading = "Services")]
     service: Vec<Declarations>,
