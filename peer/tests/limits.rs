@@ -254,7 +254,8 @@ fn oversized_via_name_is_dropped() {
         via: rumor.via.unwrap_or_default(),
     });
     let seed = SeedSlot(0);
-    peer.step(Instant::START, Input::Session { seed, message: Message::Session(say) });
+    let effects = peer.step(Instant::START, Input::Session { seed, message: Message::Session(say) });
+    assert!(effects.len() == 1 && format!("{effects:?}").contains("is_accepted: false"), "{effects:?}");
     assert_eq!(peer.counters().get("messages_unfit"), Some(&1));
 }
 

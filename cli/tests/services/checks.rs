@@ -138,6 +138,18 @@ fn flapping_command_is_held_unhealthy() {
     assert!(failures[0].1.line.contains("the command failed (exit status: 3): down, again"), "{failures:?}");
 }
 
+#[test]
+fn output_of_a_passing_command_is_not_logged() {
+    let mut cluster = seeds(1, &[]);
+    let args =
+        [&["--service", "web:9", "--health-check", "cmd:echo PRIVATE | tr A-Z a-z"], &OFTEN[..]].concat();
+    let peer = add_peer(&mut cluster, &args);
+    cluster.wait_for("the result", 0, &[peer], |_, e| {
+        e.event == "INSTANCE_CHECK" && e.line.contains("=healthy")
+    });
+    assert!(cluster.seen.iter().all(|(_, e)| !e.line.contains("private")), "{:?}", cluster.seen);
+}
+
 /// Returns whether a process has exited. A zombie has no command line.
 pub(super) fn has_ended(id: &str) -> bool {
     std::fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default().is_empty()

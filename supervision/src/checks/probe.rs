@@ -26,7 +26,8 @@ impl Target {
         match self {
             Target::Network(check) => check.run(time_limit).await,
             Target::Script(arguments) => command::run_script(arguments, time_limit).await,
-            Target::Command(command) => command::run(command, time_limit).await,
+            // The result reaches logs and APIs, and a command such as curl prints whatever its program serves.
+            Target::Command(command) => command::run(command, time_limit).await.map(|_| String::new()),
         }
     }
 
