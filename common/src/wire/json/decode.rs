@@ -89,7 +89,7 @@ fn to_message(json: Json) -> Result<Option<Message>, JsonError> {
             Some(versions(VersionRange { min: Version(min), max: Version(max) }, release)?)
         }
         Json::CoterieExtend { version, release } => {
-            Some(versions(VersionRange::up_to(Version(version)), release)?)
+            Some(versions(VersionRange { min: Version::default(), max: Version(version) }, release)?)
         }
         Json::RegisterResponse { .. }
         | Json::PeerListResponse { .. }
