@@ -1,6 +1,7 @@
 //! A session with a seed, for a client that is not a member.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -54,6 +55,10 @@ pub struct Observer {
     build: Option<Build>,
     /// The cluster version that the seed last announced.
     cluster_version: Option<Version>,
+    /// Whether a request has been sent.
+    has_requested: AtomicBool,
+    /// Whether the next pong answers a ping from before every request. A later one can overtake the cluster version.
+    is_pong_in_order: bool,
     /// The outages that the seed reported before its last status.
     outages: Outages,
     failures: Failures,
@@ -82,6 +87,8 @@ impl Observer {
             transfer_until: Instant::START,
             build: None,
             cluster_version: None,
+            has_requested: AtomicBool::new(false),
+            is_pong_in_order: false,
             outages: Outages::default(),
             failures: Failures::default(),
         };
@@ -152,6 +159,7 @@ impl Observer {
 
     /// Sends `message` to the seed.
     pub fn send(&self, message: SessionMessage) {
+        self.has_requested.fetch_or(!matches!(message, SessionMessage::Authorize(_)), Ordering::Relaxed);
         // The outbox cannot overflow, because an observer sends only a few bytes per second.
         let _ = self.outbox.send_message(&Message::Session(message), Wire::Native, self.me);
     }
@@ -204,8 +212,10 @@ impl Observer {
                         self.record_progress();
                         continue;
                     }
-                    // A pong can overtake the cluster version, so it proves nothing about that.
-                    Message::Pong { .. } => return Ok(None),
+                    Message::Pong { ready, .. } => {
+                        let is_in_cluster = std::mem::take(&mut self.is_pong_in_order) && ready;
+                        return self.check_cluster_version(is_in_cluster).map(|()| None);
+                    }
                     Message::Close(CloseReason::Rejected(reason)) if is_missing_credential(&reason) => {
                         return Err(SeedFailureKind::NoCredential.at(&self.name, &reason));
                     }
@@ -241,6 +251,7 @@ impl Observer {
             return Err(self.no_answer());
         }
         self.unanswered += 1;
+        self.is_pong_in_order |= !*self.has_requested.get_mut();
         let _ = self.outbox.send_message(&Message::Ping { nonce: 1 }, Wire::Native, self.me);
         Ok(())
     }
