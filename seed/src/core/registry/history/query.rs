@@ -6,10 +6,23 @@ use coterie_common::history::{
 };
 use coterie_common::wire::codec::from_bytes;
 use coterie_common::wire::message::Witness;
-use coterie_common::{Address, MemberId};
+use coterie_common::{Address, MemberId, Version};
 
 use super::{Class, History, OUTAGES, Stream};
 use crate::core::registry::Registry;
+
+/// Names the seeds as the cause of an upgrade that their leader has proposed by itself, which has no actor.
+///
+/// The stored cause must stay an operator, because seeds of the previous release derive it from the same entry.
+fn attribute_raise(mut event: HistoryEvent) -> HistoryEvent {
+    if let EventKind::Cluster(ClusterEvent::Upgraded(Version::OLDEST) | ClusterEvent::LargeViewsEnabled) =
+        event.kind
+        && event.actor.is_none()
+    {
+        event.cause = EventCause::Seeds;
+    }
+    event
+}
 
 impl Registry {
     /// Answers a query of the history.
@@ -21,7 +34,7 @@ impl Registry {
         // The sort is stable, so the events of one entry keep the order of their classes.
         stored.sort_by_key(|(moment, _)| moment.epoch);
         let decode = |(moment, bytes): &(Moment, &[u8])| {
-            Some((*moment, select(from_bytes(bytes).ok()?, &query.subject)?))
+            Some((*moment, select(attribute_raise(from_bytes(bytes).ok()?), &query.subject)?))
         };
         let is_in_range = |moment: &Moment| query.since.is_none_or(|since| moment.at >= since);
         let mut newest_first =

@@ -82,6 +82,14 @@ fn failing(instance: &ServiceInstance, reason: &str) -> ServiceInstance {
 }
 
 #[test]
+fn large_views_without_an_actor_are_a_decision_of_the_seeds() {
+    let mut cluster = Cluster::new();
+    cluster.apply(Body::LargeViews);
+    let enabled = (EventKind::Cluster(ClusterEvent::LargeViewsEnabled), EventCause::Seeds);
+    assert_eq!(events(&cluster, HistorySubject::All).last(), Some(&enabled));
+}
+
+#[test]
 fn replacement_removes_the_instances_of_the_previous_member() {
     let (mut cluster, [member]) = with_members();
     register(&mut cluster, member, &[&ServiceInstance::new("web", 80)]);
