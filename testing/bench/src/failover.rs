@@ -8,7 +8,7 @@ use coterie_common::base::clock::{Clock, entropy};
 use coterie_common::net::probe::read_message;
 use coterie_common::net::{Authenticator, Failure, Identity, Stream};
 use coterie_common::wire::message::{Joiner, Registration, SessionMessage};
-use coterie_common::{Address, Message, Role, RunId, Wire};
+use coterie_common::{Address, Build, Message, Role, RunId, Version, Wire};
 use tokio::time::timeout;
 
 use super::fault::Fault;
@@ -145,8 +145,11 @@ impl Failover<'_> {
 
 /// Registers and waits for admission. Retries after a temporary rejection, such as for a missing leader.
 async fn register(session: &mut Stream, me: Address, run_id: RunId) -> Result<(), Failure> {
-    let handshake = Message::Session(SessionMessage::Cluster(None));
-    session.send_message(&handshake, Wire::Native, me).await?;
+    for message in
+        [Message::Versions(Build::own(Version::LATEST)), Message::Session(SessionMessage::Cluster(None))]
+    {
+        session.send_message(&message, Wire::Native, me).await?;
+    }
     loop {
         let joiner = Message::Session(SessionMessage::Register(Joiner::new(me, run_id)));
         session.send_message(&joiner, Wire::Native, me).await?;

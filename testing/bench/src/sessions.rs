@@ -15,7 +15,7 @@ use coterie_common::net::options::parse_duration;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{ConnectionEvent, Outbox, connection};
 use coterie_common::wire::message::{Joiner, Registration, SessionMessage};
-use coterie_common::{Address, Message, RunId, Wire};
+use coterie_common::{Address, Build, Message, RunId, Version, Wire};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{interval, sleep, timeout};
 
@@ -235,7 +235,9 @@ impl IdleSessions {
             let stream = connect_from(Ipv4Addr::new(127, 80, high, low), seed).await?;
             let outbox = connection::spawn(number, &Authenticator::default(), stream, events.clone());
             let observe = Message::Session(SessionMessage::Observe { linearizable: false });
-            outbox.send_message(&observe, Wire::Native, seed).map_err(Failure::running)?;
+            for message in [Message::Versions(Build::own(Version::LATEST)), observe] {
+                outbox.send_message(&message, Wire::Native, seed).map_err(Failure::running)?;
+            }
             outboxes.push(outbox);
         }
         let (counted, views) = watch::channel(Ok(0));
