@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use coterie_common::Instant;
 use coterie_common::wire::message::{OwnRequest, SeedId};
-use coterie_common::{Instant, Version};
 use coterie_peer::core::{CampaignState, CandidacyEvent};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coterie_common::detection::lease::covered_pause;
-use coterie_common::{Event, Instant, Version};
+use coterie_common::{Event, Instant};
 use coterie_peer::core::{CampaignState, CandidacyEvent};
 use coterie_seed::core::entry::Applied;
 use coterie_simulator::check::checker::Checker;

@@ -159,7 +159,7 @@ pub enum Observed<'a> {
     LeftGracefully { member: MemberId },
     /// A host gets a program that supports the versions up to `max_version`. Other hosts support the latest version.
     Installed { host: Host, max_version: Version },
-    /// A node receives a close.
+    /// A node receives a close, or the push of a topic.
     FrameReceived { by: Host, from: Host, message: &'a Message },
     /// A seed handles another seed's statement of its versions.
     VersionsStated { by: Host, seed: SeedId, versions: VersionRange },

@@ -175,9 +175,9 @@ impl Simulation {
 
     // ---- observation ----
 
-    /// Reports a frame to the invariants if it is a close, whose reason may concern versions.
+    /// Reports a frame to the invariants if it is a close or the push of a topic. They need no other.
     pub(super) fn observe_frame(&mut self, id: u64, side: usize, message: &Message) {
-        if matches!(message, Message::Close(_))
+        if matches!(message, Message::Close(_) | Message::Session(SessionMessage::Topic(_)))
             && let Some(connection) = self.traffic.connections.get(id)
         {
             let by = connection.ends[side].host;

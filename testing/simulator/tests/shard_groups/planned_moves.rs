@@ -1,13 +1,12 @@
 //! Joins, withdrawals, drains and leaves, and the pushes and errors that belong to them.
 
-use coterie_common::Version;
 use coterie_common::base::limits::{RELEASE_WARNING_AFTER, RELEASES_PER_UPDATE_MAX};
 use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::fault::{DRAINING, Fault, Worker};
 use coterie_simulator::plan::injected_bug::InjectedBug;
 
 use super::{AT, END, MS, Timeline, WORKER, exclusive, fenced, plan_of, with_third};
-use crate::scenario::{SEEDS, assert_found};
+use crate::scenario::assert_found;
 
 const HANGING: Worker = Worker { hangs: true, ..WORKER };
 
