@@ -184,7 +184,8 @@ pub(super) fn explain_text(fixture: &mut Fixture, name: &str) {
     assert!(voters.count() >= 2, "{text}");
     let alive = fixture.member("web").address;
     fixture.assert_fails(&format!("{name} {alive}"), "has no record of that death");
-    let upgrade = format!("*: the cluster version rose to {}; cause: an operator's request", Version::LATEST);
+    let upgrade =
+        format!("*: the cluster version rose to {}; cause: an operator's request; actor: *", Version::LATEST);
     wait_for_some_lines(fixture, &format!("{name} --cluster"), [upgrade]);
 }
 

@@ -88,12 +88,22 @@ fn merge_instance_lists(expected: &mut Value) {
     }
 }
 
+/// Renames the stage `carried` of each death to `passed`. Releases up to 0.5.0 answered with that name, or with both.
+fn rename_stages(value: &mut Value) {
+    let Value::Object(object) = value else { return };
+    if let Some(at) = object.remove("carried") {
+        assert_eq!(*object.entry("passed").or_insert(at.clone()), at);
+    }
+    object.values_mut().for_each(rename_stages);
+}
+
 impl Stored {
     pub(super) fn unpack(release: &str, name: &str) -> Self {
         let directory = extract(release, name);
         let expected = std::fs::read(directory.path().join("expected.json")).unwrap();
         let mut expected: Value = serde_json::from_slice(&expected).unwrap();
         merge_instance_lists(&mut expected);
+        rename_stages(&mut expected);
         Stored { directory, expected }
     }
 

@@ -50,7 +50,12 @@ fn each_connection_negotiates_its_own_version() {
 
     let to_newer = exchange(seed, &[versions(1, 200), status.clone()]);
     let announced = Message::Session(SessionMessage::ClusterVersion(Version::LATEST));
-    assert_eq!(to_newer[..2], [Message::Versions(Build::own(Version::LATEST)), announced]);
+    // The seed's range begins with the client's.
+    let stated = coterie_common::VersionRange { min: Version(1), max: Version::LATEST };
+    assert_eq!(
+        to_newer[..2],
+        [Message::Versions(Build { versions: stated, ..Build::own(Version::LATEST) }), announced]
+    );
 
     let own = VersionRange::up_to(Version::LATEST).to_string();
     for (node, request) in [(seed, status), (cluster.socket(1), ping.clone())] {

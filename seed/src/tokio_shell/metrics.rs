@@ -274,7 +274,7 @@ pub fn metric_catalog() -> Vec<Metric> {
     let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
     let (leaders, failures) = (Leaders::default(), Failures::default());
     let others = [
-        cluster_version_gauge(Version(0)),
+        cluster_version_gauge(Version::LATEST),
         problem_gauge(&ProblemList::default()),
         backup_gauge(&Verdicts::default()),
         election_leader_gauge(&leaders),

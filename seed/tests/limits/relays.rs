@@ -20,7 +20,7 @@ fn unacknowledged_broadcasts_are_limited() {
             seed.step(Instant::START, Input::Session { session, wire: Wire::Native, message })
         };
         let member = MemberId { address: address(0), incarnation: Incarnation(2) };
-        step(0, Message::Versions(Build::own(Version::LATEST)));
+        (0..=limit + 1).for_each(|session| _ = step(session, Message::Versions(Build::own(Version::LATEST))));
         step(0, Message::Session(SessionMessage::Cluster(Some(ClusterId([1; 16])))));
         step(0, Message::Session(SessionMessage::Open { member, run_id: RunId(1), epoch: Epoch(2) }));
         let content = Bytes::from(vec![0; bytes]);

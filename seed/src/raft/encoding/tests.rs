@@ -41,7 +41,10 @@ fn requests() -> Vec<(&'static str, Request)> {
     let joint = || Membership::new_with_defaults(vec![BTreeSet::from([0, 1]), BTreeSet::from([1, 2])], [7]);
     let payloads = [
         EntryPayload::Blank,
-        EntryPayload::Normal(Entry::new(Body::Lease(Duration::from_millis(500)))),
+        EntryPayload::Normal(Entry {
+            version: coterie_common::Version(1),
+            ..Entry::new(Body::Lease(Duration::from_millis(500)))
+        }),
         EntryPayload::Membership(joint()),
     ];
     let entries = (11..).zip(payloads).map(|(index, payload)| LogEntry { log_id: log_id(index), payload });
@@ -135,7 +138,10 @@ fn wide_meta() -> SnapshotMeta {
 }
 
 fn wide_entries() -> [LogEntry; 3] {
-    let normal = EntryPayload::Normal(Entry::new(Body::SeedRemove(SeedId(1_012))));
+    let normal = EntryPayload::Normal(Entry {
+        version: coterie_common::Version(1),
+        ..Entry::new(Body::SeedRemove(SeedId(1_012)))
+    });
     [EntryPayload::Blank, normal, EntryPayload::Membership(wide_membership())]
         .map(|payload| LogEntry { log_id: wide_log_id(), payload })
 }

@@ -152,10 +152,7 @@ fn full_cluster_refuses_growth_and_accepts_health() {
     store.update(2, member, 2, &wanted, BUDGET, None);
     let refusals = store.refusals(member, &wanted, None, Limits::STANDARD);
     assert_eq!(refusals.iter().map(|(position, _)| *position).collect::<Vec<_>>(), [0, 1, 2]);
-    assert_eq!(
-        refusals[0].1.detail,
-        "the cluster would exceed the limit of 2000000 bytes for all instances; `coterie upgrade --large-views` raises it"
-    );
+    assert_eq!(refusals[0].1.detail, "the cluster would exceed the limit of 2000000 bytes for all instances");
     let kept = [large("a").with_health(Health::Degraded), large("b").with_health(Health::Unhealthy)];
     assert_eq!(store.of(member).unwrap().1.instances, kept.map(Arc::new));
 

@@ -38,6 +38,7 @@ fn churn_leaves_the_records_of_other_tokens() {
     let mut churn = |ports: std::ops::Range<usize>| {
         for port in ports.map(|port| u16::try_from(port).unwrap()) {
             cluster.registry.record_admission(&busy, address(port));
+            cluster.registry.release_quotas(address(port));
             cluster.registry.reusable_tokens.remove_member(0, address(port));
         }
         to_bytes(&cluster.registry).len()

@@ -167,7 +167,9 @@ fn revocation_of_a_member_ends_its_renewal_but_spares_that_token() {
         let is_revoked = |token| cluster.listed(token).unwrap().is_revoked;
         assert_eq!([&old, &new].map(is_revoked), [kind(member) == Revoked::Member(member), false]);
         cluster.expire_tokens();
-        assert!(cluster.join(1, &new).unwrap_err().contains("expired"));
+        let cause =
+            if kind(member) == Revoked::Member(member) { "revoked for this address" } else { "expired" };
+        assert!(cluster.join(1, &new).unwrap_err().contains(cause));
         cluster.join(2, &new).unwrap();
     }
 }
