@@ -11,14 +11,21 @@ use coterie_common::{Address, MemberId, Version};
 use super::{Class, History, OUTAGES, Stream};
 use crate::core::registry::Registry;
 
-/// Names the seeds as the cause of an upgrade that their leader has proposed by itself, which has no actor.
+/// Names the seeds as the cause of an upgrade that their leader has proposed by itself, which has no actor. Neither has an
+/// operator's upgrade of a log without a history, but an event among `stored` then records the request.
 ///
 /// The stored cause must stay an operator, because seeds of the previous release derive it from the same entry.
-fn attribute_raise(mut event: HistoryEvent) -> HistoryEvent {
-    if let EventKind::Cluster(ClusterEvent::Upgraded(Version::OLDEST) | ClusterEvent::LargeViewsEnabled) =
-        event.kind
-        && event.actor.is_none()
-    {
+fn attribute_raise(mut event: HistoryEvent, stored: &[(Moment, &[u8])]) -> HistoryEvent {
+    let request = EventKind::Cluster(ClusterEvent::UpgradeRequested(Version::OLDEST));
+    let is_requested = || {
+        stored.iter().any(|(_, bytes)| from_bytes::<HistoryEvent>(bytes).is_ok_and(|it| it.kind == request))
+    };
+    let is_automatic = match event.kind {
+        EventKind::Cluster(ClusterEvent::Upgraded(Version::OLDEST)) => !is_requested(),
+        EventKind::Cluster(ClusterEvent::LargeViewsEnabled) => true,
+        _ => false,
+    };
+    if is_automatic && event.actor.is_none() {
         event.cause = EventCause::Seeds;
     }
     event
@@ -34,7 +41,7 @@ impl Registry {
         // The sort is stable, so the events of one entry keep the order of their classes.
         stored.sort_by_key(|(moment, _)| moment.epoch);
         let decode = |(moment, bytes): &(Moment, &[u8])| {
-            Some((*moment, select(attribute_raise(from_bytes(bytes).ok()?), &query.subject)?))
+            Some((*moment, select(attribute_raise(from_bytes(bytes).ok()?, &stored), &query.subject)?))
         };
         let is_in_range = |moment: &Moment| query.since.is_none_or(|since| moment.at >= since);
         let mut newest_first =
