@@ -127,8 +127,11 @@ fn quorum_of_new_seeds_raises_a_cluster_at_version_7() {
     it.replace_first_seed();
     assert_eq!(it.cluster.stop(1), Some(0));
     start_seed(&mut it.cluster, 1, &it.new);
-    it.cluster.wait_for("the new version", 0, &[0, 1, 2], |_, event| {
+    it.cluster.wait_for("the new version", 0, &[0, 1], |_, event| {
         event.event == "UPGRADED" && [event.get("from"), event.get("to")] == ["7", "8"]
     });
+    // The third seed is still at version 7, so it rejects the others until it is replaced.
+    assert_eq!(it.cluster.stop(2), Some(0));
+    start_seed(&mut it.cluster, 2, &it.new);
     it.assert_raised();
 }

@@ -51,7 +51,7 @@ fn each_connection_negotiates_its_own_version() {
     let to_newer = exchange(seed, &[versions(1, 200), status.clone()]);
     let announced = Message::Session(SessionMessage::ClusterVersion(Version::LATEST));
     // The seed's range begins with the client's.
-    let stated = coterie_common::VersionRange { min: Version(1), max: Version::LATEST };
+    let stated = VersionRange { min: Version(1), max: Version::LATEST };
     assert_eq!(
         to_newer[..2],
         [Message::Versions(Build { versions: stated, ..Build::own(Version::LATEST) }), announced]

@@ -155,14 +155,20 @@ fn tokens_rise_across_a_recovery_from_a_second_survivor() {
 /// The restore discards a withdrawal and its grants, but no change of the view.
 #[test]
 fn owners_notice_a_restore_of_all_seeds() {
-    let timeline = Timeline::of(&fenced([
+    let mut plan = fenced([
         (AT, Fault::BackUpSeeds),
         (AT, Fault::WatchGroup(3, 0)),
         (AT + 200, Fault::WithdrawFromGroup(2, 0)),
         (AT + 1_000, Fault::RestoreSeeds(100 * MS)),
-    ]));
-    assert_eq!((timeline.counts(AT + 999), timeline.counts(END)), ([6, 6, 0], [6, 6, 0]));
-    assert!(losses(&timeline, LossReason::ClusterChanged) + losses(&timeline, LossReason::Removed) > 0);
-    // Both owners and the watcher have the discarded table.
-    assert_eq!(timeline.marks.get("epoch_resets"), 3);
+    ]);
+    // Both owners and the watcher have the discarded table. A peer needs no reset if the new history has overtaken that
+    // table before its check, and the checks have random delays.
+    let resets = (0..8).map(|rng_seed| {
+        plan.rng_seed = rng_seed;
+        let timeline = Timeline::of(&plan);
+        assert_eq!((timeline.counts(AT + 999), timeline.counts(END)), ([6, 6, 0], [6, 6, 0]));
+        assert!(losses(&timeline, LossReason::ClusterChanged) + losses(&timeline, LossReason::Removed) > 0);
+        timeline.marks.get("epoch_resets")
+    });
+    assert_eq!(resets.max(), Some(3));
 }
