@@ -20,7 +20,7 @@ async fn serve(listener: tcp::TcpListener, address: Address) -> ! {
         while let Some(((), ConnectionEvent::Message { message, .. })) = inbox.recv().await {
             match message {
                 Message::Versions(_) => {
-                    send(Message::Versions(Build { versions, release: "0.5.0".to_owned() }))
+                    send(Message::Versions(Build { versions, release: "0.5.0".to_owned() }));
                 }
                 Message::Session(SessionMessage::Cluster(_)) => {
                     send(Message::Session(SessionMessage::Cluster(Some(ClusterId([1; 16])))));

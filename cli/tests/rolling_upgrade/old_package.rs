@@ -206,7 +206,7 @@ fn python_leader_of_64252871_without_a_lease_hands_over() {
     replace_seeds_in_turn(None);
 }
 
-/// The new seeds have granted nothing, and cannot tell the crash from a firewall in front of a leader that still works.
+/// The new seeds have granted nothing, and cannot distinguish the crash from a firewall in front of a leader that still works.
 #[test]
 fn new_seeds_wait_for_the_lease_of_a_python_leader_of_64252871() {
     let mut upgrade = Upgrade::start(Some("15s"));

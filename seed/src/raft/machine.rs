@@ -116,7 +116,7 @@ impl RaftStateMachine<Types> for Machine {
     /// Declines while the log is below the oldest version, because no snapshot of such a version can be written.
     async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Builder> {
         let builder = self.get_snapshot_builder().await;
-        (!builder.registry.as_ref().is_some_and(|registry| registry.is_outdated())).then_some(builder)
+        (!builder.registry.as_ref().is_some_and(Registry::is_outdated)).then_some(builder)
     }
 
     /// Copies the registry for a snapshot. openraft applies nothing meanwhile, so the copy matches the metadata.

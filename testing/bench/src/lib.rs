@@ -241,11 +241,14 @@ enum Benchmark {
 impl Benchmark {
     /// Returns whether the results include CPU time or memory, which would be zero without `/proc`.
     fn needs_linux(&self) -> bool {
-        match self {
-            Benchmark::Fleet(_) | Benchmark::Form(_) | Benchmark::Idle(_) => true,
-            Benchmark::Return(_) | Benchmark::Sessions(_) => true,
-            _ => false,
-        }
+        matches!(
+            self,
+            Benchmark::Fleet(_)
+                | Benchmark::Form(_)
+                | Benchmark::Idle(_)
+                | Benchmark::Return(_)
+                | Benchmark::Sessions(_)
+        )
     }
 
     /// Returns whether the command runs the `coterie` program.

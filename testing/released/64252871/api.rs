@@ -3,7 +3,6 @@
 //! This file is frozen. If it stops compiling, the library has broken its users: fix the library.
 
 #![allow(dead_code, reason = "most of this file only has to compile")]
-#![allow(deprecated, reason = "a deprecated item still has to work")]
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};

@@ -131,7 +131,7 @@ impl Observer {
     /// Fails if a seed of an earlier release runs the cluster below [`Version::OLDEST`]. A seed of this release raises
     /// the version by itself, and its status must stay readable until then.
     ///
-    /// A seed announces nothing at version 1 or before its bootstrap, so `is_in_cluster` tells those apart.
+    /// A seed announces nothing at version 1 or before its bootstrap, so `is_in_cluster` distinguishes those.
     fn check_cluster_version(&self, is_in_cluster: bool) -> Result<(), Failure> {
         let raises_version = self.build.as_ref().is_some_and(|build| build.versions.min >= Version::OLDEST);
         let is_too_old = self.cluster_version.map_or(is_in_cluster, |version| version < Version::OLDEST);

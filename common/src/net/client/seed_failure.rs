@@ -14,7 +14,7 @@ pub struct SeedFailure {
     pub reason: String,
 }
 
-/// The causes that callers tell apart.
+/// The causes that callers distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeedFailureKind {
     /// The seed has accepted the connection, and has not answered in time.

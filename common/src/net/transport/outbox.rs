@@ -36,7 +36,6 @@ const FOLLOWED_BYTES: u64 = 4 << 10;
 
 /// An event on a connection.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "almost every event is a message")]
 pub enum ConnectionEvent {
     /// A message arrived.
     Message {

@@ -106,7 +106,7 @@ impl Seed {
             ForwardedRequest::Upgrade(target) => self.open_upgrade(target, request),
             ForwardedRequest::LargeViews => self.open_large_views(request),
             ForwardedRequest::Note(note) => {
-                self.leader.seed_changes.propose(&mut self.cx, Body::Note(note), request)
+                self.leader.seed_changes.propose(&mut self.cx, Body::Note(note), request);
             }
             ForwardedRequest::Report { report, reporter } => {
                 let ended_recently = |member| self.presence.was_recently_removed(member);

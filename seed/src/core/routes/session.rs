@@ -143,7 +143,7 @@ impl Seed {
             SessionMessage::SeedsRequest => self.handle_seeds_request(id),
             SessionMessage::TokensRequest => self.handle_tokens_request(id),
             SessionMessage::EnableLargeViews => {
-                self.forward(ForwardedRequest::LargeViews, Caller::Session(id))
+                self.forward(ForwardedRequest::LargeViews, Caller::Session(id));
             }
             SessionMessage::CapacityRequest => {
                 let capacity = self.capacity();

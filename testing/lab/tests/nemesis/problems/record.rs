@@ -161,7 +161,7 @@ impl Record {
         longest_break(self.spans_of(unit), at - STEADY, at) < INTERRUPTION && self.idle_time(unit, at) < 1.0
     }
 
-    /// Returns every case in which the cluster has not told the truth, or has not recovered.
+    /// Returns every case in which the list of problems was wrong, or the cluster has not recovered.
     pub(super) fn misses(&self) -> Vec<String> {
         [self.check_lost_work(), self.check_spare_seeds(), self.check_recovery(), self.check_control()]
             .concat()

@@ -55,7 +55,7 @@ fn worker_process() {
     let worker = Worker(host.parse().unwrap());
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, SERVICE_PORT)).unwrap();
     std::thread::spawn(move || {
-        listener.incoming().flatten().for_each(|it| drop(std::thread::spawn(move || serve(&it))))
+        listener.incoming().flatten().for_each(|it| drop(std::thread::spawn(move || serve(&it))));
     });
     if worker.0 == MEMBER_WORKER {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
