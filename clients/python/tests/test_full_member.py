@@ -231,6 +231,6 @@ class SeedFaultTest(FaultTest):
         with self.assert_warns("CLUSTER_CHANGED"):
             nodes.restart(seed, "--force-new-cluster", cluster[:4])
             self.assertEqual(await leadership.lost(DEADLINE), "cluster_changed")
+        await until(lambda: member.view().cluster != cluster, "the first view of the recovered cluster")
         self.assertGreater((await member.election("jobs").campaign(DEADLINE)).token, leadership.token)
-        self.assertNotEqual(member.view().cluster, cluster)
         self.assertEqual((member.view().with_tags({"role": "worker"}), member.view().resets), ([own], 0))
