@@ -13,9 +13,15 @@ from urllib.parse import parse_qsl, urlsplit
 NAME, PORT = sys.argv[1], int(sys.argv[2])
 
 
+def peer_id():
+    """Returns the ID of the peer's process. This server's own parent is the peer's supervisor."""
+    with open(f"/proc/{os.getppid()}/status") as status:
+        return next(int(line.split()[1]) for line in status if line.startswith("PPid:"))
+
+
 def fail(fault):
     if fault in ("kill-peer", "hang-both"):
-        os.kill(os.getppid(), signal.SIGKILL if fault == "kill-peer" else signal.SIGSTOP)
+        os.kill(peer_id(), signal.SIGKILL if fault == "kill-peer" else signal.SIGSTOP)
     if fault != "kill-peer":
         os.kill(os.getpid(), signal.SIGKILL if fault == "kill" else signal.SIGSTOP)
     # Another thread may take the signal, and this one must not answer in the meantime.
