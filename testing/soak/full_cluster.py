@@ -70,6 +70,7 @@ class FullCluster(Nodes):
         log = self.programs.directory / name / "logs" / LOG_FILE
         with log.open("wb") as file:
             file.truncate(LOG_FILE_BYTES - 256 * KIB)
-        options += ("--http-token", "http.token", "--log-file", log)
+        # A secure cluster logs no broadcasts by default, and their lines help to fill the rest in time.
+        options += ("--http-token", "http.token", "--log-file", log, "--log-events", "all")
         servers = ["http", "http-monitor", "dns", "consul"]
         return self.start(name, role, port, servers, *options, **self.leaks.variables(name))
