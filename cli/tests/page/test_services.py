@@ -10,6 +10,7 @@ from processes import PROGRAM, run
 from programs import request
 from test_degraded import P1, P2, S1, S2, S3, STUB, problem, ready, report, seed_list, view
 from test_page import AXE
+from test_views_stubbed import instance
 
 
 class ServicesTest(PageCase):
@@ -114,8 +115,8 @@ class ServicesTest(PageCase):
 
     def test_long_names_fit_and_the_search_finds_a_service(self):
         members = view({}, {})
-        services = {f"{number:063}": {"port": 65535, "healthy": True} for number in range(8)}
-        members["members"][1] |= {"services": services | {"billing": {"port": 80, "healthy": False}}}
+        instances = [instance(f"{number:063}", f"{number:063}", port=65535) for number in range(8)]
+        members["members"][1] |= {"instances": [*instances, instance("billing", "billing", health="unhealthy")]}
         self.visit({"/v1/view": members})
         self.expect_tab("members", f"{P1} .*{P2} .* billing:80 unhealthy")
         self.expect_view("services", "billing 0 of 1 available")
