@@ -131,6 +131,8 @@ class OutageTest(PageCase):
 
     def test_serving_peer_restarted_without_seeds(self):
         serving = self.peers[0]
+        # With a state directory, the restarted peer would serve its saved view.
+        serving.arguments += ("--state-dir", "none")
         self.start_cluster(serving)
         for node in [*self.seeds, serving]:
             node.process.kill()
