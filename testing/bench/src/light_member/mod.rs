@@ -15,7 +15,9 @@ use bytes::Bytes;
 use coterie_common::base::clock::Clock;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::PING_EVERY;
-use coterie_common::wire::message::{CloseReason, ClusterId, Joiner, Links, Registration, SessionMessage};
+use coterie_common::wire::message::{
+    CloseReason, ClusterId, Credentials, Joiner, Links, Registration, SessionMessage,
+};
 use coterie_common::{
     Address, Build, Epoch, Incarnation, Instant, MemberId, Message, RejectReason, RunId, Tags, Token,
     Version, majority,
@@ -104,6 +106,11 @@ impl<'a> LightMember<'a> {
             match Socket::connect(self.config.number, seed, &self.config.auth).await {
                 Ok(mut socket) => {
                     socket.send(&Message::Versions(Build::own(Version::LATEST)));
+                    // Without the token, a seed that has not applied the join yet would close the session.
+                    if let Some(token) = self.config.token {
+                        let pass = Credentials { member: Some(self.id.address), token: Some(token.clone()) };
+                        socket.send(&Message::Session(SessionMessage::Authorize(Box::new(pass))));
+                    }
                     let reads = SessionMessage::ReadsServices(self.config.reads_services);
                     for message in [SessionMessage::Cluster(self.cluster), reads, first] {
                         socket.send(&Message::Session(message));
