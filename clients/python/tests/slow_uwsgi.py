@@ -1,6 +1,8 @@
 """The client in the workers of uWSGI, which forks in C. `.ci/full python` installs Debian's build and runs this."""
 
+from pathlib import Path
 
+from support import wait_until
 from test_servers import ServerTest
 
 
@@ -8,7 +10,13 @@ class UwsgiTest(ServerTest):
     def uwsgi(self, members, application, *options):
         common = ["--plugin=python3", "--http-socket=fd://{fd}", "--master", "--processes=2", "--enable-threads"]
         program = f"--eval=import web_app; application = web_app.{application}()"
-        return self.serve(members, *common, "--die-on-term", "--need-app", program, *options, program="uwsgi-core")
+        accepting = Path(self.nodes.directory.name, f"{self.id()}.accepting")
+        accepting.touch()
+        common += ["--die-on-term", "--need-app", f"--hook-accepting=appendn:{accepting} worker"]
+        started = self.serve(members, *common, program, *options, program="uwsgi-core")
+        # A worker installs its signal handlers after it has joined. It would lose an earlier order to stop.
+        wait_until(lambda: accepting.read_text().count("worker") == 2, "both workers")
+        return started
 
     def test_each_worker_joins_at_import_with_lazy_apps(self):
         server, port, members = self.uwsgi(2, "application", "--lazy-apps")
