@@ -33,26 +33,20 @@ AXE = Path(importlib.util.find_spec("axe_playwright_python").submodule_search_lo
 
 # A thousand peers, each linked with two of those before it, and messages on their way between them.
 CROWD = """
-const done = arguments[0];
+const [count, done] = arguments;
 import('/page/drawing.js').then(({ Drawing }) => {
   const names = [...Array(1000).keys()].map(String);
   const peers = names.map((name) => ({ name, label: `p${name}`, state: 'well' }));
   const links = Object.fromEntries(names.map((name, place) => [name, [place >> 1, place >> 2].map(String)]));
   const drawing = new Drawing(document.querySelector('canvas'));
-  let [frames, busy, since] = [0, 0, performance.now()];
-  const ask = requestAnimationFrame.bind(window);
-  window.requestAnimationFrame = (draw) => ask((now) => {
-    const began = performance.now();
-    draw(now);
-    busy += performance.now() - began;
-  });
+  let frames = 0;
   const next = (now) => {
     const flights = names.slice(0, 100).map((to, place) =>
       ({ from: String(place >> 1), to, part: (now % 1000) / 1000, kind: 'news' }));
     drawing.show({ peers, seeds: [], links, lit: new Set(), flights });
     frames += 1;
-    if (now - since < 4000) requestAnimationFrame(next);
-    else done([frames / 4, busy / frames]);
+    if (frames < count) requestAnimationFrame(next);
+    else done();
   };
   requestAnimationFrame(next);
 });
@@ -239,11 +233,18 @@ class PageTest(unittest.TestCase):
             self.assertEqual(told, [], open_it)
 
     def test_a_thousand_peers_are_drawn_smoothly(self):
-        self.browser.set_script_timeout(60)
-        frames, busy = self.browser.execute_async_script(CROWD)
-        print(f"1,000 peers: {frames:.0f} pictures a second, {busy:.0f} ms for each")
-        # How many there are is also up to what else this machine does.
-        self.assertLess(busy, 1000 / 30)
+        def script_seconds():
+            metrics = self.browser.execute_cdp_cmd("Performance.getMetrics", {})["metrics"]
+            return next(it["value"] for it in metrics if it["name"] == "ScriptDuration")
+
+        # The thread's processor time does not depend on the machine's other work.
+        self.browser.execute_cdp_cmd("Performance.enable", {"timeDomain": "threadTicks"})
+        self.browser.set_script_timeout(120)
+        frames, before = 30, script_seconds()
+        self.browser.execute_async_script(CROWD, frames)
+        each = (script_seconds() - before) / frames
+        print(f"1,000 peers: {each * 1000:.1f} ms for each frame")
+        self.assertTrue(0 < each < 1 / 30, each)
 
     def test_what_somebody_hides_in_a_tag_is_text(self):
         self.start_peer("--tag", "name=<img src=x onerror=alert(1)>")
