@@ -132,10 +132,14 @@ impl Simulation {
     pub(super) fn restore_directory(&mut self, index: usize) {
         let committed = self.raft.committed();
         // A deposed leader's log can be long enough and hold other entries.
+        let is_long_enough = |seed: &SeedHost| seed.replica.written() >= committed;
         let has_all =
-            |seed: &SeedHost| seed.replica.written().min(self.raft.committed_in(&seed.replica)) >= committed;
-        if self.is_before_bootstrap() || !self.can_do_without(index, has_all) {
+            |seed: &SeedHost| is_long_enough(seed) && self.raft.committed_in(&seed.replica) >= committed;
+        if self.is_before_bootstrap() || !self.can_do_without(index, is_long_enough) {
             return;
+        }
+        if !self.can_do_without(index, has_all) {
+            return self.tally.marks.hit("older_copies_refused_for_other_entries");
         }
         let Some(copy) = self.seeds[index].take_copy() else { return };
         self.end_process(Host::Seed(index));

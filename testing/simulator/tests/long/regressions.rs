@@ -224,9 +224,9 @@ fn mark_is_committed_again_by_a_second_survivor() {
 /// the simulator must put neither back on an older copy of its directory.
 #[test]
 fn uncommitted_entries_do_not_permit_an_older_copy() {
-    assert_eq!(
-        run_pinned("uncommitted_entries_do_not_permit_an_older_copy").marks.get("directories_restored"),
-        0
+    assert_some_timing_reaches(
+        "uncommitted_entries_do_not_permit_an_older_copy",
+        "older_copies_refused_for_other_entries",
     );
 }
 
