@@ -180,9 +180,9 @@ stop_jobs() {
   for job in "${jobs_started[@]}"; do kill -- "-$job" 2>/dev/null || true; done
 }
 
-# at_lowest_priority COMMAND...: lowers the priority of this job, and runs the command.
+# at_lowest_priority COMMAND...: runs the command in this job, which from now on yields to every other process.
 at_lowest_priority() {
-  renice -n 19 -p "$BASHPID" >/dev/null
+  chrt --idle --pid 0 "$BASHPID"
   "$@"
 }
 
