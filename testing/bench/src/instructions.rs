@@ -61,13 +61,7 @@ pub(super) fn run(args: &InstructionsArgs) -> Result<(), Failure> {
         let name = value_name(operation);
         let each = count_each(&["--chore", &name], TIMES)?;
         results.add(&name, format_args!("{name:<9} {each:8.0}"), &[("instructions", each.round())]);
-        match before.as_ref().map(|before| before.get(&name)) {
-            Some(Some(before)) if each > before * REGRESSION_RATIO_MAX => {
-                problems.push(format!("{name} takes {each:.0} instructions, up from {before:.0}"));
-            }
-            Some(None) => problems.push(format!("the baseline has no entry for {name:?}")),
-            Some(Some(_)) | None => {}
-        }
+        problems.extend(before.as_ref().and_then(|before| regression(before, &name, each)));
     }
     for update in Update::value_variants() {
         let name = value_name(update);
@@ -79,6 +73,7 @@ pub(super) fn run(args: &InstructionsArgs) -> Result<(), Failure> {
             format_args!("{name:<9} {each:8.0}, and {scoped:.0} with a scope ({ratio:.3} times)"),
             &[("instructions", each.round()), ("scoped_instructions", scoped.round())],
         );
+        problems.extend(before.as_ref().and_then(|before| regression(before, &name, each)));
         if ratio > SCOPED_RATIO_MAX {
             problems.push(format!(
                 "an update of {name} takes {ratio:.2} times as many instructions with a scope"
@@ -87,6 +82,15 @@ pub(super) fn run(args: &InstructionsArgs) -> Result<(), Failure> {
     }
     results.finish();
     if problems.is_empty() { Ok(()) } else { Err(Failure::running(problems.join("; "))) }
+}
+
+/// Describes the problem if `count` is too far above the baseline's entry for `name`, or if there is no entry.
+fn regression(baseline: &BTreeMap<String, f64>, name: &str, count: f64) -> Option<String> {
+    let Some(before) = baseline.get(name) else {
+        return Some(format!("the baseline has no entry for {name:?}"));
+    };
+    (count > before * REGRESSION_RATIO_MAX)
+        .then(|| format!("{name} takes {count:.0} instructions, up from {before:.0}"))
 }
 
 /// Reads the baseline counts from earlier `--json` output.
