@@ -180,7 +180,7 @@ stop_jobs() {
   for job in "${jobs_started[@]}"; do kill -- "-$job" 2>/dev/null || true; done
 }
 
-# at_lowest_priority COMMAND...: runs the command in this job, which from now on yields to every other process.
+# at_lowest_priority COMMAND...: runs the command in this job, which from now on yields to the script's other jobs.
 at_lowest_priority() {
   chrt --idle --pid 0 "$BASHPID"
   "$@"
