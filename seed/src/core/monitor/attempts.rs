@@ -61,8 +61,10 @@ struct Series {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Failure,
-    /// The member has died or has lost its lease.
-    Loss(MemberId),
+    /// The member has died.
+    Death(MemberId),
+    /// The seeds have ended the work of a live member that has no lease.
+    Lapse,
     /// The member has released a shard without a request, and without a stated failure.
     Release(MemberId),
     OnPurpose,
@@ -80,7 +82,8 @@ impl End {
         match event.cause {
             // In a new cluster, each candidate may be named once before its first lease arrives.
             _ if claim == Some(ClaimKind::NoLeaseYet) => (End::OnPurpose, None),
-            EventCause::Member(member, Died(..) | Replaced | NoLease) => (End::Loss(member), Some(member)),
+            EventCause::Member(member, Died(..) | Replaced) => (End::Death(member), Some(member)),
+            EventCause::Member(member, NoLease) => (End::Lapse, Some(member)),
             EventCause::Update(member, Failed) => (End::Failure, Some(member)),
             EventCause::Update(member, Released) if is_stated || is_declined => (End::Failure, Some(member)),
             EventCause::Update(member, Released) => (End::Release(member), Some(member)),
@@ -93,7 +96,7 @@ impl Series {
     /// Ends the present attempt. The first one of a series has an unknown length.
     fn end(&mut self, end: End, moment: Moment) {
         let length = self.holder.map_or(Duration::ZERO, |_| moment.at.since(self.changed_at));
-        let is_failure = matches!(end, End::Failure | End::Loss(_));
+        let is_failure = matches!(end, End::Failure | End::Death(_) | End::Lapse);
         self.worked = if is_failure { Duration::ZERO } else { self.worked.saturating_add(length) };
         if length >= ATTEMPT_MAX || self.worked >= RECOVERY_MIN || matches!(end, End::Release(_)) {
             self.failures = 0;
@@ -103,10 +106,10 @@ impl Series {
                 self.releases.saturating_add(1)
             }
             End::Release(_) => 1,
-            End::Failure | End::Loss(_) | End::OnPurpose => 0,
+            End::Failure | End::Death(_) | End::Lapse | End::OnPurpose => 0,
         };
         // A rolling update kills one holder after the other, but none that it has started itself.
-        let is_old = matches!(end, End::Loss(member) if member.incarnation.0 < self.first.0);
+        let is_old = matches!(end, End::Death(member) if member.incarnation.0 < self.first.0);
         if is_failure && self.failures == 0 {
             (self.failures, self.first, self.length) = (1, moment.epoch, length);
         } else if is_failure && !is_old {
@@ -150,7 +153,7 @@ impl Attempts {
             series.end(if is_own { end } else { End::OnPurpose }, moment);
             (series.holder, series.changed_at) = (holder, moment.at);
         }
-        if let (End::Failure | End::Loss(_), Some(member)) = (end, member) {
+        if let (End::Failure | End::Death(_) | End::Lapse, Some(member)) = (end, member) {
             work.last_failure = Some((member, event.cause, event.claim.clone()));
         }
     }
@@ -327,6 +330,15 @@ mod tests {
             }
             assert_eq!(run.span('f'), None, "{finished:?}");
         }
+    }
+
+    #[test]
+    fn lapse_of_an_old_member_continues_a_series() {
+        let mut run = Run::default();
+        run.wait(12).pass(failed(member(0)), None, member(1));
+        run.wait(27).pass(EventCause::Member(member(1), MemberEvent::NoLease), None, member(2));
+        run.wait(6).pass(failed(member(2)), None, member(0));
+        assert_eq!(run.span('f'), Some((45, 54)));
     }
 
     #[test]
