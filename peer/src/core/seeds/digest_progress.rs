@@ -17,11 +17,11 @@ pub(super) struct DigestProgress {
 impl DigestProgress {
     /// Records that the view was `id` at the ping of `now`. Returns whether its digest is due, and if so counts it as
     /// sent. Several steps can have the same time, so only the first call for a ping counts.
-    pub(super) fn poll(&mut self, now: Instant, id: ViewId) -> bool {
+    pub(super) fn poll(&mut self, now: Instant, id: ViewId, has_pong: bool) -> bool {
         if self.last_ping.is_some_and(|(at, _)| at == now) {
             return false;
         }
         let is_unchanged = self.last_ping.replace((now, id)).is_some_and(|(_, earlier)| earlier == id);
-        is_unchanged && self.sent.replace(id) != Some(id)
+        has_pong && is_unchanged && self.sent.replace(id) != Some(id)
     }
 }

@@ -3,6 +3,8 @@
 //! A digest follows a ping, and only if the view has not changed since the previous ping on that session. A peer
 //! therefore hashes nothing while its view changes quickly. It hashes each view at most once, and sends the digest once
 //! per session.
+//!
+//! A digest also tells the seed that its answers arrive, so a session without a `PONG` gets none.
 
 use coterie_common::wire::message::{SessionMessage, ViewDigest};
 use coterie_common::{MemberId, Message, View};
@@ -36,7 +38,7 @@ impl SeedSessions {
             let Some(member) = own.and_then(|own| view.get(own)) else { return };
             let id = (member.life, view.epoch);
             let slot = self.slots.get_mut(seed);
-            if slot.session.digests.poll(now, id) {
+            if slot.session.digests.poll(now, id, slot.session.has_pong) {
                 let message = Message::Session(SessionMessage::ViewDigest(self.digest.get(id, view)));
                 cx.emit(Effect::SendToSeed { seed, message });
             }
@@ -61,6 +63,8 @@ mod tests {
         sessions: SeedSessions,
         cx: Context,
         own: Member,
+        /// Whether the seed's answers arrive.
+        hears_seed: bool,
     }
 
     impl Fixture {
@@ -71,7 +75,7 @@ mod tests {
             let sessions = SeedSessions::new(&config, &mut cx.rng);
             let id = MemberId { address, incarnation: Incarnation(1) };
             let own = Member { id, life: RunId(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) };
-            let mut fixture = Fixture { sessions, cx, own };
+            let mut fixture = Fixture { sessions, cx, own, hears_seed: true };
             fixture.open();
             fixture
         }
@@ -95,6 +99,9 @@ mod tests {
             let view = self.view(epoch);
             self.sessions.poll_digests(&mut self.cx, Some(self.own.id), &view);
             self.sessions.poll_digests(&mut self.cx, Some(self.own.id), &view);
+            if self.hears_seed {
+                self.sessions.handle_pong(SEED, now, true);
+            }
             let digest = |effect| match effect {
                 Effect::SendToSeed {
                     message: Message::Session(SessionMessage::ViewDigest(digest)), ..
@@ -121,6 +128,14 @@ mod tests {
         // Hashing again would reveal this change, which no real view makes within an epoch.
         peer.own.updated = Epoch(2);
         assert_eq!([5; 2].map(|epoch| peer.ping(epoch)), expected);
+    }
+
+    #[test]
+    fn digest_waits_for_the_first_pong() {
+        let mut peer = Fixture { hears_seed: false, ..Fixture::new() };
+        assert_eq!([5; 3].map(|epoch| peer.ping(epoch).len()), [0, 0, 0]);
+        peer.hears_seed = true;
+        assert_eq!([5; 2].map(|epoch| peer.ping(epoch).len()), [0, 1]);
     }
 
     #[test]
