@@ -4,7 +4,7 @@
 //! therefore hashes nothing while its view changes quickly. It hashes each view at most once, and sends the digest once
 //! per session.
 //!
-//! A digest also tells the seed that its answers arrive, so a session without a `PONG` gets none.
+//! The seed takes a digest as proof that its answers arrive. A peer therefore sends none before the session's first `PONG`.
 
 use coterie_common::wire::message::{SessionMessage, ViewDigest};
 use coterie_common::{MemberId, Message, View};
