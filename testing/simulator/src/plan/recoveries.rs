@@ -17,8 +17,8 @@ use crate::model::host::Host;
 /// seeds has none.
 const HAS_RECOVERY: (f64, f64) = (0.3, 0.08);
 
-/// The share of first recoveries that a second one follows.
-const HAS_SECOND: f64 = 0.5;
+/// The share of first recoveries that a second one follows, if the time of the faults allows that.
+const HAS_SECOND: f64 = 0.7;
 
 /// Returns the additional faults of `plan`, unsorted.
 pub(super) fn generate(plan: &Plan) -> Vec<(u64, Fault)> {
@@ -42,7 +42,8 @@ pub(super) fn generate(plan: &Plan) -> Vec<(u64, Fault)> {
     }
     faults.extend(cut_off_candidate(rng, swarm, at));
     if rng.random_bool(HAS_SECOND) {
-        let at = at + swarm.lease.as_millis() as u64 + rng.random_range(2_000..10_000);
+        let earliest = at + swarm.lease.as_millis() as u64 + 2_000;
+        let at = (earliest + rng.random_range(0..8_000)).min(until - 1).max(earliest);
         let second = if rng.random_bool(0.4) { survivor } else { rng.random_range(0..swarm.seeds) };
         faults.push((at, Fault::RecoverFrom(second)));
         faults.extend(cut_off_candidate(rng, swarm, at));

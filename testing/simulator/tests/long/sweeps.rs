@@ -48,8 +48,11 @@ fn runs_200_to_299_pass() {
 #[test]
 fn runs_from_300_pass_and_reach_all_marks() {
     let mut marks = run_all(300, 100);
-    if !marks.missing(&MARKS).is_empty() {
-        marks.merge(&run_all(400, 300));
+    for number in 400..700 {
+        if marks.missing(&MARKS).is_empty() {
+            break;
+        }
+        marks.merge(&run_all(number, 1));
     }
     assert_eq!(marks.missing(&MARKS), Vec::<&str>::new(), "marks that no run has reached");
 }
