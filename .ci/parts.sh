@@ -168,6 +168,11 @@ start_job() {
   set +m
 }
 
+wait_for_last_job() {
+  wait "${jobs_started[-1]}" || fail "a background job has failed; its output is above"
+  unset 'jobs_started[-1]'
+}
+
 wait_for_jobs() {
   while [ ${#jobs_started[@]} -gt 0 ]; do
     wait "${jobs_started[0]}" || fail "a background job has failed; its output is above"
