@@ -73,7 +73,8 @@ unpack_servers() {
 measure_slow_links() {
   local slow=(target/optimized/benchmark slow --allow-slow --jobs 6 "$@")
   "${slow[@]}" --cases leader,follower,seeds,peers,entries,snapshot --round-trips 400 --rates 256
-  "${slow[@]}" --cases site,realistic-site --rates 10000 --append
+  # BBR can keep one of the downloads slow for minutes. docs/operate/tuning.md advises against it for such a site.
+  "${slow[@]}" --cases site,realistic-site --rates 10000 --congestion-control cubic --append
 }
 
 install_packaging_tools() {

@@ -256,6 +256,16 @@ impl Namespaces {
             .try_for_each(|line| run("tc", &line.split(' ').collect::<Vec<_>>()).map(drop))
     }
 
+    /// Sets the algorithm on each host's route, because a namespace's own setting accepts only those that the machine allows.
+    pub(super) fn set_congestion_control(&self, algorithm: &str) -> io::Result<()> {
+        let [a, b] = NETWORK;
+        let network = format!("{a}.{b}.0.0/24");
+        self.names.iter().try_for_each(|name| {
+            run("ip", &["-n", name, "route", "change", &network, "dev", "eth0", "congctl", algorithm])
+                .map(drop)
+        })
+    }
+
     pub(super) fn received_bytes(&self, index: usize) -> io::Result<u64> {
         let text = run("tc", &["-s", "-j", "qdisc", "show", "dev", &outside(&self.lab, index)])?;
         let queues: serde_json::Value = serde_json::from_str(&text)?;

@@ -121,6 +121,11 @@ impl Lab {
         self.namespaces()?.limit_rate(index, kbits)
     }
 
+    /// Makes all later TCP connections between the hosts use this congestion control, such as `cubic`.
+    pub fn set_congestion_control(&mut self, algorithm: &str) -> io::Result<()> {
+        self.namespaces()?.set_congestion_control(algorithm)
+    }
+
     /// Returns the bytes that have reached a host since [`Lab::limit_rate`], with packet headers.
     pub fn received_bytes(&mut self, index: usize) -> io::Result<u64> {
         self.namespaces()?.received_bytes(index)

@@ -63,6 +63,9 @@ pub(crate) struct SlowArgs {
     /// 0,2000,10000,30000,100000 for the site, and 0,256,800,3000,10000 for a seed]
     #[arg(long, value_name = "KBITS", value_delimiter = ',')]
     rates: Vec<u32>,
+    /// TCP's congestion control, such as cubic, after the seeds have formed their cluster [default: this machine's]
+    #[arg(long, value_name = "ALGORITHM")]
+    congestion_control: Option<String>,
     /// Number of small clusters that run at once; a larger one counts as up to 10
     #[arg(long, default_value_t = 12, value_parser = value_parser!(u8).range(1..))]
     jobs: u8,
@@ -188,7 +191,7 @@ fn measure_all(args: &SlowArgs, coterie: &Path, results: &Results) -> io::Result
     let work = |point: Point| {
         let (mut result, logs) = (Measurement::new(point), logs.join(point.to_string()));
         let outcome =
-            catch_unwind(AssertUnwindSafe(|| measure(&programs[&point.system], &logs, &mut result)));
+            catch_unwind(AssertUnwindSafe(|| measure(args, &programs[&point.system], &logs, &mut result)));
         let outcome = outcome.unwrap_or_else(|_| Err(io::Error::other("the benchmark panicked")));
         result.failure = outcome.err().map(|error| error.to_string());
         let _ = sender.send(result);
@@ -211,12 +214,15 @@ fn measure_all(args: &SlowArgs, coterie: &Path, results: &Results) -> io::Result
     })
 }
 
-fn measure(program: &Path, logs: &Path, result: &mut Measurement) -> io::Result<()> {
+fn measure(args: &SlowArgs, program: &Path, logs: &Path, result: &mut Measurement) -> io::Result<()> {
     if logs.exists() {
         fs::remove_dir_all(logs)?;
     }
     fs::create_dir(logs)?;
     let mut cluster = Cluster::form(result.point, program, logs)?;
+    if let Some(algorithm) = &args.congestion_control {
+        cluster.lab.set_congestion_control(algorithm)?;
+    }
     match result.point.case {
         Case::Leader | Case::Follower | Case::Seeds | Case::Peers => distant::measure(&mut cluster, result),
         Case::Site | Case::RealisticSite => narrow::measure_site(&mut cluster, result),
