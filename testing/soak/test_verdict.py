@@ -84,6 +84,11 @@ class GrowthTest(unittest.TestCase):
             self.assertEqual(failures_with(IN_USE, step(4 * MIB, start)), [])
             self.assertEqual(failures_with("disk", step(16 * MIB, start)), [])
 
+    def test_return_from_a_dip_passes_unless_it_exceeds_the_earlier_level(self) -> None:
+        dip = step(-2 * MIB, 450), step(MIB, 600), step(MIB, 750)
+        self.assertEqual(failures_with(IN_USE, *dip), [])
+        self.assertIn("seed memory in use still grows", failures_with(IN_USE, *dip, step(1.5 * MIB, 750)))
+
     def test_large_late_step_fails(self) -> None:
         self.assertEqual(failures_with(IN_USE, step(10 * MIB, 760)), ["seed memory in use still grows"])
 

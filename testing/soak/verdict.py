@@ -140,12 +140,19 @@ def _rise_of_peak(samples: list[Sample], node: str, measure: str) -> float:
     return max(late) - max(earlier)
 
 
-def _last_sixths(samples: list[Sample]) -> list[list[Sample]]:
-    return [[sample for sample in samples if sixth < sample.progress * 6 <= sixth + 1] for sixth in (3, 4, 5)]
+def _sixths(samples: list[Sample], *numbers: int) -> list[list[Sample]]:
+    """Returns the samples of these sixths of the steady phase. The first has the number 1."""
+    return [[sample for sample in samples if number - 1 < sample.progress * 6 <= number] for number in numbers]
+
+
+def _has_returned(samples: list[Sample], node: str, last: float, tolerance: float) -> bool:
+    """Returns whether the memory in use has only returned from a dip. A leak raises it above every earlier level."""
+    earlier = (_values(window, node, IN_USE) for window in _sixths(samples, 2, 3))
+    return any(last - level(values) <= tolerance for values in earlier if len(values) >= WINDOW_SAMPLES_MIN)
 
 
 def _judge_growth(samples: list[Sample], verdict: Verdict) -> None:
-    windows = _last_sixths(samples)
+    windows = _sixths(samples, 4, 5, 6)
     verdict.report.append(f"\n{'Level in each sixth':40}{'fourth':>12}{'fifth':>12}{'last':>12}{'tolerance':>12}")
     for node, measures in samples[0].nodes.items():
         for measure, (amount, share) in TOLERANCES.items():
@@ -162,6 +169,8 @@ def _judge_growth(samples: list[Sample], verdict: Verdict) -> None:
             cells = [show(measure, value) for value in (first, second, last, tolerance)]
             verdict.report.append(f"{node:14}{measure:26}" + "".join(f"{cell:>12}" for cell in cells))
             is_steady_rise = last - first > tolerance and min(second - first, last - second) > tolerance / 4
+            if measure == IN_USE and _has_returned(samples, node, last, tolerance):
+                is_steady_rise = False
             is_late_jump = last - max(first, second) > 6 * tolerance
             # redb shrinks its file only when the file's end is free. That cycle can be longer than a window.
             is_in_cycle = is_store and _rise_of_peak(samples, node, measure) <= tolerance / 2
@@ -245,7 +254,7 @@ def judge(samples: list[Sample]) -> Verdict:
         _judge_wraps(steady, verdict)
     if last.progress < 1:
         verdict.failures.append(f"the run ended early: {last.progress:.0%} of its work in {last.seconds:.0f} s")
-    elif min(map(len, _last_sixths(steady))) < WINDOW_SAMPLES_MIN:
+    elif min(map(len, _sixths(steady, 4, 5, 6))) < WINDOW_SAMPLES_MIN:
         verdict.failures.append("there are too few samples to judge growth")
     else:
         _judge_leader_changes(steady, verdict)
