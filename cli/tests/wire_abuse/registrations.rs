@@ -13,6 +13,18 @@ use super::shared::{
 use super::sockets::{connect, json_frame, ping, read_message, round_trip, wait_for_close};
 use crate::common::{ClusterLogs, TestCluster, wait_until};
 
+/// Registers at `seed`, and returns the first answer that is a verdict on the joiner.
+///
+/// A seed that stalls during a probe does not count the silence. It answers `cannot_probe`, and the joiner asks again.
+fn verdict_on(seed: SocketAddr, request: &Value) -> Value {
+    let mut answer = Value::Null;
+    wait_until("a probe during which the seeds do not stall", || {
+        answer = round_trip(seed, request);
+        answer["reason"] != "cannot_probe" || answer["retry"] != true
+    });
+    answer
+}
+
 /// If a rejection included the probe result, a client could use the seeds to scan ports that it cannot reach itself.
 #[test]
 fn rejection_does_not_reveal_probe_result() {
@@ -23,7 +35,7 @@ fn rejection_does_not_reveal_probe_result() {
     let refuses = gone.local_addr().expect("the listener is bound");
     drop(gone);
     let reason_for = |address: SocketAddr| {
-        let answer = round_trip(cluster.socket(0), &register_request(address));
+        let answer = verdict_on(cluster.socket(0), &register_request(address));
         answer["reason"].as_str().expect("a reason is given").replace(&address.to_string(), "there")
     };
     assert_eq!(reason_for(refuses), reason_for(silent));
@@ -66,7 +78,7 @@ fn invalid_registrations_are_rejected_with_reason() {
     ];
     for (description, request, reason, retry) in &cases {
         for seed in cluster.seeds() {
-            let answer = round_trip(cluster.socket(seed), request);
+            let answer = verdict_on(cluster.socket(seed), request);
             assert_eq!(
                 (&answer["type"], &answer["status"]),
                 (&json!("REGISTER_RESPONSE"), &json!("rejected")),
