@@ -15,7 +15,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::common::http::http_request;
-use crate::common::{became_true, command, manifest, unique_ip, wait_until};
+use crate::common::{became_true, command, manifest, unique_ip};
 
 /// The token of every HTTP port, and the option that names its file in an unpacked archive.
 const HTTP_TOKEN: &str = "the-secret-of-the-guard";
@@ -33,6 +33,33 @@ pub(super) struct Seed {
     pub(super) address: Address,
     pub(super) http: SocketAddr,
     pub(super) log: Tail,
+}
+
+impl Seed {
+    /// Waits until the seed knows a leader.
+    pub(super) fn wait_for_leader(&mut self) {
+        self.wait_through_replay("a leader", |seed| seed.log.events().iter().any(|it| it.event == "LEADER"));
+    }
+
+    /// Polls `done`, and fails after a whole deadline in which the seed applies no entry. On a busy machine, the replay of
+    /// thousands of stored entries can take longer than one deadline.
+    fn wait_through_replay(&mut self, description: &str, mut done: impl FnMut(&mut Self) -> bool) {
+        let mut applied = 0;
+        while !became_true(|| {
+            assert!(self.process.is_alive(), "the seed has exited; its stderr has the reason");
+            done(self)
+        }) {
+            let before = std::mem::replace(&mut applied, self.applied());
+            assert!(applied > before, "waited for {description}, and the seed stays at entry {applied}");
+        }
+    }
+
+    /// Returns the index of the last entry that the seed has applied.
+    fn applied(&self) -> u64 {
+        let metrics = get(self.http, "/metrics").2;
+        let value = metrics.lines().find_map(|line| line.strip_prefix("coterie_applied "));
+        value.unwrap_or_else(|| panic!("no applied index in {metrics}")).parse().unwrap()
+    }
 }
 
 /// Sends a GET request with the token.
@@ -134,12 +161,9 @@ impl Stored {
 
     /// Checks the members, the ended members, the epochs, the evidence of deaths and the events.
     pub(super) fn assert_history(&self, seed: &mut Seed) {
-        wait_until("the seed to open its store", || {
-            assert!(seed.process.is_alive(), "the seed has exited; its stderr has the reason");
-            seed.log.events().iter().any(|event| event.event == "LEADER")
-        });
+        seed.wait_for_leader();
         let last_epoch = self.expected["view"]["epoch"].as_u64();
-        wait_until("the seed to serve its last stored epoch", || {
+        seed.wait_through_replay("the last stored epoch", |seed| {
             json(seed.http, "/v1/view")["epoch"].as_u64() >= last_epoch
         });
         let view = json(seed.http, "/v1/view");

@@ -270,7 +270,7 @@ fn released_store_keeps_each_kind_of_event() {
         let stored = Stored::unpack(release, name);
         assert!(stored.expected["events"]["events"][0].is_object());
         let mut seed = stored.start(stored.seeds()[0], &[]);
-        wait_until("the seed to lead", || seed.log.events().iter().any(|event| event.event == "LEADER"));
+        seed.wait_for_leader();
         stored.assert_events(&seed);
     }
 }
@@ -293,7 +293,7 @@ fn assert_backup_restores(stored: &Stored) {
     let written = stored.store_of(name).snapshot().unwrap().unwrap();
     assert_eq!((written.version(), written.has_large_views()), (Version::OLDEST, true));
     let mut seed = stored.start(name, &[]);
-    wait_until("the restored seed to lead", || seed.log.events().iter().any(|event| event.event == "LEADER"));
+    seed.wait_for_leader();
     stored.assert_tokens(&mut seed);
     Stored::assert_raised(&seed);
     wait_until("a view", || get(seed.http, "/v1/view").0 == 200);
