@@ -106,7 +106,9 @@ class ProcessTest(ClusterTest):
     def test_children_of_a_busy_member_have_no_socket_and_end_nothing(self):
         worker = self.scenario("forks_while_busy")
         member = worker.read()["id"]
-        self.assertEqual(worker.read(), {"statuses": [0] * 20, "id": member, "is_leader": True})
+        # Each child has a deadline of its own, because the busy threads slow the parent down.
+        self.assertEqual([worker.read() for _ in range(20)], [{"status": 0}] * 20)
+        self.assertEqual(worker.read(), {"id": member, "is_leader": True})
         self.assert_clean_exit(worker)
 
     def test_dropped_handles_end_nothing(self):

@@ -312,7 +312,6 @@ def forks_while_busy():
     logging.basicConfig(filename=os.devnull, level=logging.DEBUG)
     keep_busy(member := join())
     leadership = member.election(f"forks-{os.getpid()}").campaign()
-    statuses = []
     for number in range(20):
         if (child := os.fork()) == 0:
             del member, leadership
@@ -321,9 +320,9 @@ def forks_while_busy():
             if number % 5 == 0:
                 coterie.join(seeds=SEEDS, timeout=30)
             sys.exit(inherited)
-        statuses.append(os.waitpid(child, 0)[1])
+        report(status=os.waitpid(child, 0)[1])
     member.set_tags({"children": "done"})
-    report(statuses=statuses, id=str(member.id()), is_leader=leadership.is_leader())
+    report(id=str(member.id()), is_leader=leadership.is_leader())
 
 
 def drops_its_handles():
