@@ -34,11 +34,11 @@ def failures(samples: list[Sample]) -> list[str]:
     return [failure.partition(":")[0] for failure in judge(samples).failures]
 
 
-def failures_with(measure: str, *curves: Callable[[float], float]) -> list[str]:
-    """Judges a run in which functions of the time are added to one measure of the seed."""
+def failures_with(measure: str, *curves: Callable[[float], float], node: str = "seed") -> list[str]:
+    """Judges a run in which functions of the time are added to one measure of a node."""
     samples = steady_run()
     for sample in samples:
-        sample.nodes["seed"][measure] += sum(curve(sample.seconds) for curve in curves)
+        sample.nodes[node][measure] += sum(curve(sample.seconds) for curve in curves)
     return failures(samples)
 
 
@@ -88,6 +88,11 @@ class GrowthTest(unittest.TestCase):
         dip = step(-2 * MIB, 450), step(MIB, 600), step(MIB, 750)
         self.assertEqual(failures_with(IN_USE, *dip), [])
         self.assertIn("seed memory in use still grows", failures_with(IN_USE, *dip, step(1.5 * MIB, 750)))
+        self.assertIn("peer memory in use still grows", failures_with(IN_USE, *dip, node="peer"))
+
+    def test_deep_dip_hides_no_growth(self) -> None:
+        dip = step(-6 * MIB, 450), step(3 * MIB, 600), step(3 * MIB, 750)
+        self.assertIn("seed memory in use still grows", failures_with(IN_USE, *dip))
 
     def test_large_late_step_fails(self) -> None:
         self.assertEqual(failures_with(IN_USE, step(10 * MIB, 760)), ["seed memory in use still grows"])

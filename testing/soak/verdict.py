@@ -8,6 +8,9 @@ from trend import Trend, level
 
 BROADCAST_HISTORY_BYTES = 16 * MIB
 
+# A seed's memory in use wanders by about 2 MiB.
+SEED_DIP_MAX = 3 * MIB
+
 # Each of a seed's shard groups has seven metrics.
 GROUP_SERIES_MAX = 256 * 7
 
@@ -145,10 +148,11 @@ def _sixths(samples: list[Sample], *numbers: int) -> list[list[Sample]]:
     return [[sample for sample in samples if number - 1 < sample.progress * 6 <= number] for number in numbers]
 
 
-def _has_returned(samples: list[Sample], node: str, last: float, tolerance: float) -> bool:
-    """Returns whether the memory in use has only returned from a dip. A leak raises it above every earlier level."""
+def _has_returned(samples: list[Sample], node: str, first: float, last: float, tolerance: float) -> bool:
+    """Returns whether the rise of the memory in use from `first` to `last` is only the return from a shallow dip."""
     earlier = (_values(window, node, IN_USE) for window in _sixths(samples, 2, 3))
-    return any(last - level(values) <= tolerance for values in earlier if len(values) >= WINDOW_SAMPLES_MIN)
+    levels = (level(values) for values in earlier if len(values) >= WINDOW_SAMPLES_MIN)
+    return any(last - tolerance <= min(before, first + SEED_DIP_MAX) for before in levels)
 
 
 def _judge_growth(samples: list[Sample], verdict: Verdict) -> None:
@@ -169,7 +173,7 @@ def _judge_growth(samples: list[Sample], verdict: Verdict) -> None:
             cells = [show(measure, value) for value in (first, second, last, tolerance)]
             verdict.report.append(f"{node:14}{measure:26}" + "".join(f"{cell:>12}" for cell in cells))
             is_steady_rise = last - first > tolerance and min(second - first, last - second) > tolerance / 4
-            if measure == IN_USE and _has_returned(samples, node, last, tolerance):
+            if measure == IN_USE and node.startswith("seed") and _has_returned(samples, node, first, last, tolerance):
                 is_steady_rise = False
             is_late_jump = last - max(first, second) > 6 * tolerance
             # redb shrinks its file only when the file's end is free. That cycle can be longer than a window.
