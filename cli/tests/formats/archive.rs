@@ -45,13 +45,18 @@ impl Seed {
     /// thousands of stored entries can take longer than one deadline.
     fn wait_through_replay(&mut self, description: &str, mut done: impl FnMut(&mut Self) -> bool) {
         let mut applied = 0;
-        while !became_true(|| {
-            assert!(self.process.is_alive(), "the seed has exited; its stderr has the reason");
-            done(self)
-        }) {
+        // A faulty seed could commit new entries for ever.
+        for _ in 0..10 {
+            if became_true(|| {
+                assert!(self.process.is_alive(), "the seed has exited; its stderr has the reason");
+                done(self)
+            }) {
+                return;
+            }
             let before = std::mem::replace(&mut applied, self.applied());
             assert!(applied > before, "waited for {description}, and the seed stays at entry {applied}");
         }
+        panic!("waited ten deadlines for {description}, and the seed has reached entry {applied}");
     }
 
     /// Returns the index of the last entry that the seed has applied.
