@@ -64,6 +64,12 @@ class Nomad(ClusterTest):
         }
         self.nomad("POST", "jobs", {"Job": {"ID": "web", "TaskGroups": [group]}})
 
+    def stop_job(self):
+        """The executor of a task that still runs when Nomad ends would never exit."""
+        self.nomad("DELETE", "job/web")
+        states = lambda: {it["ClientStatus"] for it in self.nomad("GET", "allocations")}  # noqa: E731
+        self.wait_for("the end of the tasks", states, {"complete"})
+
     def deployment(self):
         latest = self.nomad("GET", "job/web/deployment") or {}
         return latest.get("JobVersion"), latest.get("Status")
@@ -79,10 +85,8 @@ class Nomad(ClusterTest):
             self.deploy(version)
             self.wait_for(f"the deployment of {version}", self.deployment, (number, "successful"))
             self.wait_for(f"only {version}", self.answers, [(SERVICE, [version], version)])
-        self.nomad("DELETE", "job/web")
+        self.stop_job()
         self.wait_for("the deregistration", lambda: self.two.get(f"catalog/service/{SERVICE}"), [])
-        states = lambda: {it["ClientStatus"] for it in self.nomad("GET", "allocations")}  # noqa: E731
-        self.wait_for("the end of the tasks", states, {"complete"})
 
     def test_hold_for_flapping_restarts_no_task(self):
         self.backend, self.status = self.programs.write("backend.py", BACKEND), self.programs.write("status", "200")
@@ -105,3 +109,4 @@ class Nomad(ClusterTest):
         self.wait_for("the end of the hold", available, 2)
         (allocation,) = self.nomad("GET", "allocations")
         self.assertEqual(allocation["TaskStates"]["web"]["Restarts"], 0)
+        self.stop_job()
