@@ -28,6 +28,9 @@ x-seed-variables: &seed-variables
   COTERIE_LOG_FILE: /logs/outputfile_seed_{port}.txt
   COTERIE_LOG_MODE: "644"
   COTERIE_DATA_DIR: /data
+  # The demo removes a paused peer at once, and has short epochs. In production, keep both defaults.
+  COTERIE_PAUSE_TOLERANCE: 0s
+  COTERIE_FIRST_EPOCH: "0"
 
 x-peer: &peer
   <<: *node

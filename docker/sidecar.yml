@@ -1,4 +1,4 @@
-# Adds leases to the demo, and two copies of an application. Each copy uses its own peer through a Unix socket, so the
+# Adds two copies of an application to the demo. Each copy uses its own peer through a Unix socket, so the
 # peer can prove its exit. The application needs Linux 6.9 for that; docs/start/docker.md has the alternative.
 #   Start it:     APPLICATION_IMAGE=scheduler docker compose -f docker-compose.yml -f docker/sidecar.yml up -d --build
 #   Kill a copy:  docker kill app1

@@ -107,8 +107,8 @@ pub enum Command {
     /// Run a command only while this member leads an election
     ///
     /// Joins the cluster, campaigns, and starts the command when it leads. The command finds the fencing token in
-    /// COTERIE_LEAD_TOKEN. It is killed with its descendants when leadership is lost or this process dies. Without leases,
-    /// the commands of two leaders can overlap. See docs/integrate/lead.md.
+    /// COTERIE_LEAD_TOKEN. It is killed with its descendants when leadership is lost or this process dies. See
+    /// docs/integrate/lead.md.
     ///
     /// Signals are forwarded to the command. When the command exits, this process resigns, leaves the cluster and exits
     /// with the command's status.

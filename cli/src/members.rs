@@ -41,7 +41,7 @@ pub struct MembersArgs {
 enum MembersFormat {
     /// A summary line, then one line per member
     Table,
-    /// The epoch and the members, with the keys of `/v1/view` in the HTTP API plus `degree` and any `pause_tolerance_ms` or `drain`
+    /// The epoch and the members, with the keys of `/v1/view` in the HTTP API plus `degree` and any `lease_ms`, `pause_tolerance_ms` or `drain`
     Json,
     /// A header row, then one row per member; tags are space-separated key=value pairs
     Csv,
@@ -52,6 +52,8 @@ struct MemberWithDegree<'a> {
     #[serde(flatten)]
     member: MemberJson<'a>,
     degree: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pause_tolerance_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,12 +113,14 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
             observe(&mut session, linearizable).await?,
             session.pause_tolerances(None).await?,
             session.drains().await?,
+            session.holders().await?,
         ))
     });
     let (
         Snapshot { roster: Roster { epoch, mut members }, catalog, failures, status, .. },
         tolerances,
         drains,
+        leases,
     ) = read.await?;
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
@@ -136,6 +140,7 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
                 let MemberId { address, incarnation } = member.id;
                 let build = build_of(member).map_or_default(|build| format!(" {}", describe(build)));
                 let tags = format_tags(&member.tags);
+                let lease = leases.get(&member.id).map_or_default(|time| format!(" lease={time:?}"));
                 let tolerance =
                     tolerances.get(&member.id).map_or_default(|time| format!(" pause_tolerance={time:?}"));
                 // Every tag has an equals sign, so none can imitate these words.
@@ -145,7 +150,8 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
                 let reason = drains
                     .get(&member.id)
                     .and_then(|cause| Some(format!(" drain_reason={}", Value::from(cause.reason()?))));
-                let state = format!("{tolerance}{}{draining}{unreachable}", reason.unwrap_or_default());
+                let state =
+                    format!("{lease}{tolerance}{}{draining}{unreachable}", reason.unwrap_or_default());
                 format!("{address} incarnation={incarnation} degree={degree}{build}{state}{tags}")
             });
             let head = format!("epoch {epoch}, {} members", members.len());
@@ -155,6 +161,7 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
             let linked = members.iter().map(|(member, degree)| MemberWithDegree {
                 member: MemberJson::new(member, &catalog),
                 degree: *degree,
+                lease_ms: leases.get(&member.id).map(|time| time.as_millis() as u64),
                 pause_tolerance_ms: tolerances.get(&member.id).map(|time| time.as_millis() as u64),
                 drain: drains.get(&member.id).map(DrainJson::from),
                 build: build_of(member).map(BuildJson::from),

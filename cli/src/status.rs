@@ -173,7 +173,6 @@ fn counter_name(sent: &str) -> &str {
         "admissions_held_again" => Counter::AdmissionsRetried.name(),
         "ballots_held_again" => Counter::BallotsRetried.name(),
         "ballots_lost" => Counter::BallotsRejected.name(),
-        "doubts_by_lease" => Counter::SuspicionsByLease.name(),
         "errands_before_leading" => Counter::RequestsBeforeLeading.name(),
         "votes_by_what_was_heard" => Counter::VotesAliveByRecentTraffic.name(),
         _ => sent,

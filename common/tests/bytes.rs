@@ -24,13 +24,13 @@ use coterie_common::wire::codec::{self, Decoded};
 use coterie_common::wire::message::{
     Answer, BallotId, Capacity, Cause, CloseReason, ClusterId, CompactChange, ContentDigest, Credentials,
     DeathProposal, DeathReport, DirectoryState, Evidence, Expired, Failures, ForwardedRequest, GroupFailures,
-    Head, History, Joiner, JurorVote, Lapse, LapseProposal, Lease, LinkMessage, Links, LogHello, LogMessage,
-    LogPosition, MarkCount, MemberChange, MemberProgress, MemberReport, MeshMessage, OriginSummary, Outages,
-    OwnAction, OwnRequest, ProbeCapacity, Reachability, ReachabilityProposal, RegisterProposal, Registration,
-    Relay, Renewal, RenewalBallotMessage, RenewalMessage, ResourceUse, Revocation, Revoked, Roster, Rumor,
-    RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage,
-    SharedRoster, SilenceMessage, SoftState, Span, Stages, StateMessage, Subject, SyncMessage, TagUpdate,
-    TransferMessage, ViewDigest, Vote, VoteReply,
+    Head, History, HolderMessage, Joiner, JurorVote, Lapse, LapseProposal, Lease, LinkMessage, Links,
+    LogHello, LogMessage, LogPosition, MarkCount, MemberChange, MemberProgress, MemberReport, MeshMessage,
+    OriginSummary, Outages, OwnAction, OwnRequest, ProbeCapacity, Reachability, ReachabilityProposal,
+    RegisterProposal, Registration, Relay, Renewal, RenewalBallotMessage, RenewalMessage, ResourceUse,
+    Revocation, Revoked, Roster, Rumor, RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics,
+    SeedRecord, SeedStatus, SessionMessage, SharedRoster, SilenceMessage, SoftState, Span, Stages,
+    StateMessage, Subject, SyncMessage, TagUpdate, TransferMessage, ViewDigest, Vote, VoteReply,
 };
 use coterie_common::{
     Address, Advertisement, Amounts, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change,
@@ -1133,6 +1133,30 @@ fn eighth_version_matches_recorded_bytes() {
     assert!(std::fs::read_to_string(path).unwrap() == lines, "the encodings are now:\n{lines}");
 }
 
+fn ninth_version() -> Vec<Message> {
+    let (member, time) =
+        (MemberId { address: at(2), incarnation: Incarnation(3) }, Duration::from_millis(500));
+    let sessions = [
+        HolderMessage::Request { time, extensions: Default::default() },
+        HolderMessage::ListRequest,
+        HolderMessage::List([(member, time)].into()),
+    ];
+    let sessions = sessions.map(|it| Message::Session(SessionMessage::Holder(it)));
+    sessions.into_iter().chain([Message::Mesh(MeshMessage::HolderRequest { member, time })]).collect()
+}
+
+#[test]
+fn ninth_version_keeps_its_bytes() {
+    let mut lines = String::new();
+    for message in ninth_version() {
+        let frames = codec::encode(&message, Wire::Native, at(1));
+        writeln!(lines, "9 {} {}", kind(&message), hex(&frames[4..])).unwrap();
+        assert_eq!(codec::decode(&frames[4..]).unwrap().message, Some(message));
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bytes/messages-9.txt");
+    assert!(std::fs::read_to_string(path).unwrap() == lines, "the encodings are now:\n{lines}");
+}
+
 /// Another version of the library may compress differently, so this test fixes only what a receiver must accept.
 #[test]
 fn recorded_compressed_payload_expands() {
@@ -1181,6 +1205,7 @@ fn every_message_kind_is_covered() {
             .chain(silence_messages())
             .chain(operator_messages())
             .chain(eighth_version())
+            .chain(ninth_version())
             .chain(transfer_messages().map(|(message, _)| message));
         let kinds: BTreeSet<String> =
             messages().into_iter().chain(later).map(|message| kind(&message)).collect();

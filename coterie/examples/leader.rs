@@ -20,7 +20,7 @@ async fn write(store: &str, token: u64, value: &str) -> std::io::Result<String> 
 /// Does the leader's work until the future is dropped.
 async fn work(store: &str, leadership: &Leadership, value: &str) {
     loop {
-        // After a pause, `lost` can be late. With leases, this check is not.
+        // After a pause, `lost` can be late. This check is not.
         if leadership.is_leader() {
             match timeout(Duration::from_secs(1), write(store, leadership.token(), value)).await {
                 Ok(Ok(answer)) => println!("{answer}"),

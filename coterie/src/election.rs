@@ -140,7 +140,7 @@ fn leader_of(leaders: &KnownLeaders, name: &str) -> Option<Leader> {
 /// as an outage. To end on purpose, call [`resign`](Self::resign) or [`LocalMember::leave`].
 ///
 /// A lost leadership never returns; campaign again for a new one.
-/// With leases, no successor starts before a deadline from [`LocalMember::active_until`] unless you drop it, resign or
+/// No successor starts before a deadline from [`LocalMember::active_until`] unless you drop it, resign or
 /// leave. That holds even if the leadership is lost earlier.
 /// The handle keeps the member running, as a clone of the [`LocalMember`] does.
 #[derive(Debug)]
@@ -168,9 +168,8 @@ impl Leadership {
 
     /// Returns whether this member still leads. Once the result is `false`, it stays `false`.
     ///
-    /// If every seed grants leases, the call compares the lease with the clock, and is never `true` on two members at
-    /// once. Without leases, it stays `true` on a paused or partitioned member until that learns of its removal. It is
-    /// not a fence in either case: the process may pause right after the check. Use the [`token`](Self::token).
+    /// The call compares the lease with the clock, and is never `true` on two members at once. It is
+    /// not a fence: the process may pause right after the check. Use the [`token`](Self::token).
     pub fn is_leader(&self) -> bool {
         matches!(self.campaign.state(), CampaignState::Leading { .. })
     }
@@ -178,7 +177,7 @@ impl Leadership {
     /// Waits without a time limit until the leadership is lost, and returns the reason.
     ///
     /// It completes at once if the leadership is already lost. In a paused or overloaded process it can complete after
-    /// the next leader has started, even with leases.
+    /// the next leader has started.
     ///
     /// # Cancellation
     ///

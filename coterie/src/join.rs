@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
 
+use coterie_common::base::limits::LEASE_RANGE;
 use coterie_common::base::text;
 use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::startup::Startup;
@@ -55,7 +56,7 @@ pub fn join(address: impl Into<String>) -> Join {
 /// # Errors
 ///
 /// - [`Error::Usage`] if the address is invalid or is a seed's, the seed list is missing or invalid, the token is
-///   malformed, the pause tolerance exceeds 60 s, or the seed list has keys and the `tls` feature is off.
+///   malformed, the lease or the pause tolerance is out of range, or the seed list has keys and the `tls` feature is off.
 /// - [`Error::TooLong`] if the tags exceed 16 KiB.
 /// - [`Error::System`] if the port cannot be bound, or the member's thread or log file cannot be created.
 /// - [`Error::NotAdmitted`] if the seeds reject the member permanently or the timeout expires.
@@ -165,21 +166,29 @@ impl Join {
 
     /// Limits how long [`LocalMember::leave`] waits for the release of this member's shards. The default is 30 s.
     ///
-    /// The member then stops without a leave, and the seeds record a death. With leases, they first wait for its lease.
+    /// The member then stops without a leave, and the seeds record a death. They first wait for its lease.
     pub fn hand_over_timeout(mut self, limit: Duration) -> Self {
         self.core.hand_over_timeout = limit;
         self
     }
 
-    /// Lets this member be silent for `time`, at most 60 s, before the seeds remove it. The default is zero.
+    /// Lets this member be silent for `time`, at most 60 s, before the seeds remove it. By default the seeds decide, and
+    /// usually wait for 8 s.
     ///
-    /// While the member is paused or cut off, its instances are unavailable, but it keeps its incarnation, leaderships
-    /// and shards. If its host has failed, those wait for the same time. A crash of the process is detected as quickly
-    /// as without a tolerance.
-    ///
-    /// It has no effect if the seeds grant leases.
+    /// While the member is paused or cut off, its instances are unavailable, but it keeps its incarnation. Its leaderships
+    /// and shards last only as long as its lease. A crash of the process is detected as quickly as without a tolerance.
     pub fn pause_tolerance(mut self, time: Duration) -> Self {
-        self.core.pause_tolerance = time;
+        self.core.pause_tolerance = Some(time);
+        self
+    }
+
+    /// Makes this member hold a lease of `time` from its join on. `time` must be between 200 ms and 60 s, and the seeds
+    /// grant at most their own length.
+    ///
+    /// If the member's host dies, its leaderships and shards move after this time. They also move if the process pauses
+    /// for almost as long. By default, the member asks for the seeds' length when it first needs a lease.
+    pub fn lease(mut self, time: Duration) -> Self {
+        self.core.lease = Some(time);
         self
     }
 
@@ -214,8 +223,12 @@ impl Join {
     /// Validates the options, binds the listener, and returns it with the options for the peer.
     async fn prepare(mut self, startup: &Startup) -> Result<(Bound, Options), Error> {
         check_tags(&self.core.tags)?;
-        check_pause_tolerance(self.core.pause_tolerance)
+        check_pause_tolerance(self.core.pause_tolerance.unwrap_or_default())
             .map_err(|rejection| Error::Usage(rejection.detail))?;
+        if let Some(time) = self.core.lease.filter(|time| !LEASE_RANGE.contains(time)) {
+            let (min, max) = LEASE_RANGE.into_inner();
+            return Err(Error::Usage(format!("invalid lease duration {time:?}: use {min:?} to {max:?}")));
+        }
         if let Some(file) = self.core.token_file.take() {
             use_token_file(&mut self.core, file)?;
         } else if let Some(token) = self.token {

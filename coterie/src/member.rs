@@ -23,6 +23,9 @@ use crate::evidence::Evidence;
 use crate::feed::{Feed, FeedItem};
 use crate::messages::{Messages, Queued};
 
+/// How long `inactive` waits for the first lease. Work that runs until then has no lease, so the time must be short.
+const FIRST_GRANT_WAIT: Duration = Duration::from_secs(2);
+
 /// How long a call waits by default for the commit of its change. It matches the seeds' own limit for a request.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -115,7 +118,7 @@ impl LocalMember {
         LocalMember { commit_timeout: limit, ..self.clone() }
     }
 
-    /// Waits without a time limit until this member knows the leaders, and holds a lease if the seeds grant them.
+    /// Waits without a time limit until this member knows the leaders, and holds a lease if it has asked for one.
     ///
     /// That takes a few round trips after a join. The call also completes if the member stops.
     ///
@@ -139,7 +142,7 @@ impl LocalMember {
             Some(format!("no seed with a quorum has answered for {:.1} s", contact.age().as_secs_f64()))
         } else if contact.lacks_lease() {
             Some(
-                "this member has no lease; a majority of the seeds must answer, and run with --lease"
+                "this member has no lease; a majority of the seeds must answer, and at cluster version 8 run with --lease"
                     .to_owned(),
             )
         } else {
@@ -163,8 +166,8 @@ impl LocalMember {
 
     /// Returns whether this member holds a lease, during which the seeds do not remove it.
     ///
-    /// The result is always `false` unless the seeds run with `--lease`, and is `false` for a few round trips after
-    /// joining. The call only reads a clock. It is not a fence: the process may pause right after the check. Make the
+    /// The first call asks for the lease, unless [`Join::lease`](crate::Join::lease), a campaign or a candidacy has. The
+    /// result is `false` for a few round trips after that. The call only reads a clock. It is not a fence: the process may pause right after the check. Make the
     /// resource reject stale epochs.
     pub fn is_active(&self) -> bool {
         self.active_until().is_some()
@@ -176,7 +179,10 @@ impl LocalMember {
     /// (`CLOCK_BOOTTIME` on Linux). Before that time the seeds do not declare the member dead, replace it or revoke it,
     /// so work that relies on the lease must finish by then. If the incarnation differs from that of an earlier call,
     /// the member was removed and has rejoined in between.
+    ///
+    /// Like [`is_active`](Self::is_active), the first call asks for the lease.
     pub fn active_until(&self) -> Option<(MemberId, Duration)> {
+        self.handle.elections().request_lease();
         let (incarnation, until) = self.handle.active_until().get()?;
         Some((MemberId { address: self.address, incarnation }, until))
     }
@@ -184,8 +190,9 @@ impl LocalMember {
     /// Waits until this member no longer holds a lease, so that [`is_active`](Self::is_active) is `false`.
     ///
     /// The call waits for as long as the seeds renew the lease. It completes when the lease expires, and earlier if the
-    /// member drops the lease, rejoins, leaves or stops. It completes at once if the member is not active, which is
-    /// always the case without `--lease` and after a leave.
+    /// member drops the lease, rejoins, leaves or stops. It completes at once if the member is not active, as after a
+    /// leave. The exception is a member that has never had a lease: the call asks for one, and waits for it until 2 s
+    /// after the first request. Start the work that needs a lease only when `is_active` is `true`.
     ///
     /// A timer on the member's thread marks the expiry, so completion can be late by a scheduling delay. A lease that
     /// expires and is renewed within that delay goes unnoticed; the member was then not removed. Work that must end
@@ -195,11 +202,22 @@ impl LocalMember {
     ///
     /// Dropping the future is safe.
     pub async fn inactive(&self) {
-        let Some((holder, _)) = self.active_until() else { return };
+        let (lease, first_grant_by) =
+            (self.handle.active_until(), self.handle.elections().request_lease() + FIRST_GRANT_WAIT);
+        let mut holder = None;
         loop {
             // Subscribe before reading, so that no change is missed.
-            let changed = self.handle.active_until().changed();
-            let Some((_, until)) = self.active_until().filter(|(id, _)| *id == holder) else { return };
+            let (changed, has_begun) = (lease.changed(), lease.has_begun());
+            let until = match self.active_until() {
+                Some((id, until)) if *holder.get_or_insert(id) == id => until,
+                None if !has_begun
+                    && self.check_alive().is_ok()
+                    && time_including_suspend() < first_grant_by =>
+                {
+                    first_grant_by
+                }
+                Some(_) | None => return,
+            };
             // The timer runs on the member's runtime, because the caller may not run on Tokio. Dropping the set cancels it.
             let mut timer = JoinSet::new();
             let expiry =

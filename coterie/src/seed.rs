@@ -13,6 +13,7 @@ use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
 use coterie_common::net::own_address::Listening;
 use coterie_common::net::startup::Startup;
 use coterie_common::net::switch;
+use coterie_common::state::record::check_pause_tolerance;
 use coterie_common::{Address, Epoch, Role};
 use coterie_seed::raft;
 use coterie_seed::tokio_shell::{Handle, Options, start_listening};
@@ -35,6 +36,7 @@ pub fn seed(address: impl Into<String>) -> StartSeed {
         key_file: None,
         insecure: None,
         lease: Duration::ZERO,
+        pause_tolerance: None,
         first_epoch: None,
         network: NetworkKind::Default,
         timeout: None,
@@ -49,7 +51,7 @@ pub fn seed(address: impl Into<String>) -> StartSeed {
 ///
 /// # Errors
 ///
-/// - [`Error::Usage`] if the address, the seed list, the lease duration, the first epoch or the key file is invalid, or
+/// - [`Error::Usage`] if the address, the seed list, the lease duration, the pause tolerance, the first epoch or the key file is invalid, or
 ///   if the seed list has keys and the `tls` feature is off. Also if the list has no keys, the seed would bind or
 ///   advertise an address beyond the loopback, and [`insecure`](Self::insecure) does not allow that.
 /// - [`Error::System`] if the port cannot be bound, the data directory cannot be used, the address is not in the seed
@@ -68,6 +70,7 @@ pub struct StartSeed {
     key_file: Option<PathBuf>,
     insecure: Option<bool>,
     lease: Duration,
+    pause_tolerance: Option<Duration>,
     first_epoch: Option<Epoch>,
     network: NetworkKind,
     timeout: Option<Duration>,
@@ -119,20 +122,27 @@ impl StartSeed {
         self
     }
 
-    /// Grants members leases of this duration, during which the seeds do not remove them.
+    /// Sets the longest lease that this seed grants. Every leader and shard owner holds a lease.
     ///
-    /// The duration must be between 200 ms and 60 s, or zero for no leases, which is the default. Use the same value on
-    /// all seeds. Leases delay the recording of each death by up to this duration. See
-    /// [`LocalMember::is_active`](crate::LocalMember::is_active).
+    /// The duration must be between 200 ms and 60 s. Zero, the default, selects the cluster's length, which is 10 s at
+    /// first. Use the same value on all seeds. See [`LocalMember::is_active`](crate::LocalMember::is_active).
     pub fn lease(mut self, time: Duration) -> Self {
         self.lease = time;
         self
     }
 
+    /// Sets how long the seeds keep a silent member that states no [tolerance](crate::Join::pause_tolerance) of its own.
+    ///
+    /// The limit is 60 s. The default is the pause that the lease covers, which is 8 s for a lease of 10 s.
+    pub fn pause_tolerance(mut self, time: Duration) -> Self {
+        self.pause_tolerance = Some(time);
+        self
+    }
+
     /// Makes the epochs and incarnations of a new cluster start above `epoch`, which may be at most 9 * 10^15.
     ///
-    /// Use it after all data directories are lost, so that fencing by epoch stays correct. Seeds with different values
-    /// do not bootstrap together. It has no effect on a data directory that holds a log.
+    /// The default is the time in microseconds, so fencing tokens rise even after all data directories are lost. Seeds with
+    /// different values do not bootstrap together. It has no effect on a data directory that holds a log.
     pub fn first_epoch(mut self, epoch: Epoch) -> Self {
         self.first_epoch = Some(epoch);
         self
@@ -174,10 +184,12 @@ impl StartSeed {
                 let min = LEASE_RANGE.start();
                 let max = LEASE_RANGE.end();
                 return Err(Error::Usage(format!(
-                    "invalid lease duration {:?}: use {min:?} to {max:?}, or zero for no leases",
+                    "invalid lease duration {:?}: use {min:?} to {max:?}, or zero for the default",
                     self.lease
                 )));
             }
+            check_pause_tolerance(self.pause_tolerance.unwrap_or_default())
+                .map_err(|rejection| Error::Usage(rejection.detail))?;
             if let Some(epoch) = self.first_epoch.filter(|epoch| epoch.0 > FIRST_EPOCH_MAX) {
                 return Err(Error::Usage(format!(
                     "invalid first epoch {epoch}: use at most {FIRST_EPOCH_MAX}"
@@ -197,6 +209,7 @@ impl StartSeed {
                 config,
                 patience: self.network.patience(),
                 lease: self.lease,
+                pause_tolerance: self.pause_tolerance,
                 raft: raft::Options::from_timeouts(self.network.patience()),
                 first_epoch: self.first_epoch,
                 key,

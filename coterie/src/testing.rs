@@ -52,7 +52,9 @@ impl TestCluster {
         TestCluster::start_with_leases(seeds, Duration::ZERO).await
     }
 
-    /// Starts a cluster whose seeds grant leases of duration `time`.
+    /// Starts a cluster whose seeds grant leases of duration `time`. Zero selects the default of 10 s.
+    ///
+    /// A short lease also shortens the pause for which the seeds keep a silent member.
     ///
     /// Waiting and cancellation are as for [`start`](Self::start). See
     /// [`LocalMember::is_active`](crate::LocalMember::is_active) for leases.

@@ -1,4 +1,4 @@
-//! With leases, the seeds remove a member against its will only after its lease has expired.
+//! The seeds remove a holder against its will only after its lease has expired.
 
 use std::time::Duration;
 
@@ -94,10 +94,18 @@ async fn inactive_completes_on_a_leave() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn inactive_completes_at_once_without_leases() {
+async fn inactive_asks_for_a_lease_and_waits_for_the_first_grant() {
     let cluster = TestCluster::start(1).await.unwrap();
     let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
-    assert!(tokio::time::timeout(Duration::ZERO, member.inactive()).await.is_ok());
+    let mut inactive = std::pin::pin!(member.inactive());
+    assert!(tokio::time::timeout(Duration::ZERO, &mut inactive).await.is_err());
+    with_deadline("the first grant", async {
+        while !member.is_active() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    assert!(tokio::time::timeout(Duration::ZERO, &mut inactive).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -137,7 +145,7 @@ async fn settled_member_has_its_lease_and_knows_the_leaders() {
     let cluster = TestCluster::start_with_leases(3, 10 * LEASE).await.unwrap();
     let leader = with_deadline("joining", cluster.join().into_future()).await.unwrap();
     let leadership = with_deadline("the leadership", leader.election("jobs").campaign()).await.unwrap();
-    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    let member = with_deadline("joining", cluster.join().lease(10 * LEASE).into_future()).await.unwrap();
     with_deadline("settling", member.settled()).await;
     assert!(member.is_active());
     assert_eq!(member.election("jobs").leader().map(|it| it.id), Some(leadership.id()));

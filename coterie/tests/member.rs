@@ -273,9 +273,10 @@ async fn lease_expires_without_quorum() {
     cluster.seeds.truncate(1);
     wait_until("the lease to expire", || !member.is_active()).await;
     assert_eq!(member.id(), first.map(|(id, _)| id), "the member keeps its ID");
-    let without = TestCluster::start(1).await.unwrap();
-    let member = with_deadline("joining", without.join().into_future()).await.unwrap();
-    assert!(!member.is_active(), "these seeds grant no leases");
+    let default = TestCluster::start(1).await.unwrap();
+    let member = with_deadline("joining", default.join().into_future()).await.unwrap();
+    assert!(!member.is_active(), "the first check only asks for a lease");
+    wait_until("a lease of seeds without options", || member.is_active()).await;
 }
 
 /// Dropping a node must also stop its event log's thread and close its log file.

@@ -97,10 +97,11 @@ async fn join_that_is_cancelled_after_the_admission_is_a_leave() {
 }
 
 /// Starts the only seed of a cluster. The previous one may not have released its port and its file yet.
+/// Starts a seed. A new cluster starts at epoch 0, so its epochs can be lower than those of a lost one.
 pub(crate) async fn start_seed(address: &str, data: &Path) -> LocalSeed {
     let started = async {
         loop {
-            match coterie::seed(address).seeds([address]).data_dir(data).await {
+            match coterie::seed(address).seeds([address]).data_dir(data).first_epoch(Epoch(0)).await {
                 Ok(seed) => return seed,
                 Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
             }

@@ -178,7 +178,7 @@ groups:
           summary: "The work of {{ $value }} candidates in the shard group {{ $labels.group }} of {{ $labels.job }} is failing."
           runbook: docs/operate/alerts.md#coterieshardcandidatefailing
 
-      # After a crash, a member is unreachable only until its lease ends.
+      # After a crash, a member is unreachable only until its lease and its pause tolerance end.
       - alert: CoterieMemberUnreachable
         expr: min by (job) (coterie_members_unreachable and on (job, instance) coterie_ready == 1) > 0
         for: 5m
@@ -226,7 +226,7 @@ groups:
       - alert: CoterieProblem
         expr: |
           max by (job, kind) (
-            coterie_problems{kind=~"backups_stopped|instances_lost|joins_failing|member_not_ready|member_restarting|member_warning|members_lost|no_fault_tolerance|no_leases|settings_differ"}
+            coterie_problems{kind=~"backups_stopped|instances_lost|joins_failing|member_not_ready|member_restarting|member_warning|members_lost|no_fault_tolerance|settings_differ"}
             and on (job, instance) coterie_ready == 1
           ) > 0
         for: 10m

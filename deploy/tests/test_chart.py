@@ -142,8 +142,6 @@ def test_secure_sidecar_has_the_settings_of_init():
         "COTERIE_TAG": ("name=@NAME@,zone=@ZONE@", "name=$(POD_NAME),zone=$(POD_ZONE),role=web"),
         # These fit the peer into a pod.
         "COTERIE_LOG_FILE": (None, "none"),
-        # The example also serves secure clusters without leases.
-        "COTERIE_PAUSE_TOLERANCE": (None, "6s"),
     }
 
 

@@ -70,10 +70,12 @@ def start_with_late_names(pods):
     pods.api.wait_for_rollout("coterie")
 
 
-def start_sidecar(pods, name, zone=None):
+def start_sidecar(pods, name, zone=None, lease=None):
     manifest = pod_of(pods.api.get("default", "deployment", "web"), name)
     if zone:
         manifest["metadata"]["labels"][ZONE_LABEL] = zone
+    if lease:
+        manifest["spec"]["initContainers"][0]["env"].append({"name": "COTERIE_LEASE", "value": lease})
     pod = pods.start(manifest)
     assert not {"readinessProbe", "startupProbe"} & pod.container.keys()
     wait_until("the liveness probe", lambda: pod.passes("livenessProbe"))
@@ -126,7 +128,7 @@ def test_insecure_cluster_survives_new_addresses(image):
         api.kubectl("apply", "-n", "default", "-f", EXAMPLES / "sidecar.yaml")
         peers = ["web-0", "web-1", "web-2"]
         for name in peers:
-            start_sidecar(pods, name)
+            start_sidecar(pods, name, lease="10s" if name == "web-0" else None)
         start_with_late_names(pods)
         seed = pods["coterie-0"]
         status, metrics = seed.get("monitor", seed.manifest["metadata"]["annotations"]["prometheus.io/path"])
@@ -164,6 +166,8 @@ def test_insecure_cluster_survives_new_addresses(image):
 def restart_a_killed_sidecar(pods, peers):
     """The new container finds its predecessor's socket and state in the pod's volumes."""
     before, pod = wait_for_members(pods, peers), pods[peers[0]]
+    # The seeds would remove a sidecar that is no holder before its successor could prove anything.
+    assert re.search(rf"(?m)^{pod.address}:6001 .* lease=10s", pods["coterie-0"].coterie("members").stdout)
     run("docker", "kill", pod.docker_name)
     run("docker", "start", pod.docker_name)
     proof = re.compile(rf" EXIT_PROVED peer={pod.address}:6001 incarnation={before[peers[0]]} .*its successor")

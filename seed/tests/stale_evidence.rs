@@ -54,6 +54,7 @@ fn leader() -> Seed {
         requests_from: 0,
         patience: coterie_common::Timeouts::default(),
         lease: Duration::ZERO,
+        pause_tolerance: Some(Duration::ZERO),
         printed: 0,
         max_version: Version::LATEST,
         started: Timestamp::default(),

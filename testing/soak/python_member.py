@@ -13,7 +13,7 @@ async def discard(items: AsyncIterable[object]) -> None:
 
 
 async def main() -> None:
-    member = await aio.join(seeds=Path("config.csv"), token=Path("join.token"), failure_timeout=2)
+    member = await aio.join(seeds=Path("config.csv"), token=Path("join.token"), failure_timeout=2, leases=True)
     readers = (member.changes(updates=True), member.catalog_changes(), member.messages())
     await asyncio.gather(*map(discard, readers))
 

@@ -12,7 +12,6 @@ from samples import EVENT_CLASSES, IN_USE, Sample
 SEED_TOTALS = {
     "members": "coterie_members",
     "instance bytes": 'coterie_capacity_used{resource="instance_bytes"}',
-    "entries": "coterie_applied",
     "term": "coterie_term",
     "joined": "coterie_members_joined_total",
     "left": "coterie_members_left_total",
@@ -31,6 +30,7 @@ class Sampler:
         self._reported_failures = 0
         self._totals: dict[str, float] = {}
         self._next_heap_reading = 0.0
+        self._first_index = 0.0
 
     def take(self, work: float, progress: float) -> Sample:
         seconds = self._outcomes.seconds()
@@ -90,6 +90,10 @@ class Sampler:
             measures["series"] -= measures["group series"]
             for name, series in SEED_TOTALS.items():
                 self._record(name, metrics.get(series, 0))
+            # The indexes of a new cluster start at the time in microseconds.
+            applied = metrics.get("coterie_applied", 0)
+            self._first_index = self._first_index or applied
+            self._record("entries", applied - self._first_index)
         else:
             measures["broadcast histories"] = 2 if node is self._cluster.reader else 1
             measures["removals"] = metrics.get("coterie_own_removals_total", 0)

@@ -6,6 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::Args;
+use coterie_common::base::limits::LEASE_DEFAULT;
 use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::options::{parse_lease, value_name};
 
@@ -15,22 +16,22 @@ pub struct TimesArgs {
     /// Timing preset for failure detection on all nodes
     #[arg(long, value_name = "KIND", default_value = "default", help_heading = "Failure detection")]
     network: NetworkKind,
-    /// Grant members leases of this length, from 200ms to 60s [default: no leases]
+    /// Length of the lease of a leader or a shard owner, from 200ms to 60s [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_lease, help_heading = "Failure detection")]
     lease: Option<Duration>,
 }
 
 impl TimesArgs {
-    /// Returns the lease duration, or zero without leases.
+    /// Returns the lease duration.
     pub fn lease(self) -> Duration {
-        self.lease.unwrap_or_default()
+        self.lease.unwrap_or(LEASE_DEFAULT)
     }
 
-    /// Returns the command-line arguments for seeds.
+    /// Returns the command-line arguments for seeds. They remove a silent member at once, because one host runs them all.
     pub fn for_seeds(self) -> Vec<String> {
         let lease =
             self.lease.iter().flat_map(|time| ["--lease".to_owned(), format!("{}ms", time.as_millis())]);
-        self.for_peers().into_iter().chain(lease).collect()
+        self.for_peers().into_iter().chain(lease).chain(["--pause-tolerance=0s".to_owned()]).collect()
     }
 
     /// Returns the command-line arguments for peers.

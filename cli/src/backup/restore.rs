@@ -1,6 +1,7 @@
 //! `coterie backup restore`: creates the data directory of a successor cluster's only seed.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use coterie_common::base::clock::wall;
@@ -80,9 +81,10 @@ impl RestoreArgs {
         for line in invalid_tokens {
             print(&line)?;
         }
-        if !registry.lease().is_zero() {
-            print(&format!("the seed admits no member for {:?} after it starts", registry.lease()))?;
-        }
+        print(&format!(
+            "the seed admits no member for {:?} after it starts",
+            registry.longest_lease(Duration::ZERO)
+        ))?;
         print("keep every seed of the former cluster stopped until you have emptied its data directory")?;
         print(&format!(
             "start seed {}, then add the other seeds with `coterie seed-add`; each needs an empty data directory",

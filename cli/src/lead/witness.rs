@@ -31,7 +31,7 @@ impl Witness {
     }
 }
 
-/// Sends the statement and the seeds whenever a grant finds them changed. Without leases, nothing would wait for them.
+/// Sends the statement and the seeds whenever a grant finds them changed.
 async fn send_statements(peer: Handle, auth: Authenticator, supervisor: StatementSender) {
     static CHECKED: Once = Once::new();
     let mut sent = None;

@@ -90,16 +90,7 @@ async fn run(args: LeadArgs, launcher: Launcher) -> Result<u8, Failure> {
     tokio::spawn(
         async move { watch_unkillable(|detail| warned.set_warning(&PROCESS_UNKILLABLE, detail)).await },
     );
-    let mut wrapper = Wrapper {
-        args,
-        launcher,
-        peer,
-        auth,
-        signals,
-        checks,
-        has_warned_of_overlap: false,
-        unhealthy: None,
-    };
+    let mut wrapper = Wrapper { args, launcher, peer, auth, signals, checks, unhealthy: None };
     let result = wrapper.campaign_until_done().await;
     wrapper.peer.stop().await;
     // If the peer has failed, its error is the cause of any other.
@@ -127,7 +118,6 @@ struct Term<'a> {
     campaign: &'a CampaignHandle,
     member: MemberId,
     token: u64,
-    needs_lease: bool,
     tree: &'a mut Tree,
     /// Whether a signal has asked the wrapper to exit.
     is_stopping: bool,
@@ -167,7 +157,6 @@ struct Wrapper {
     signals: Signals,
     /// The thread for the health check, if there is one.
     checks: Option<tokio::runtime::Handle>,
-    has_warned_of_overlap: bool,
     /// The pauses after further failures of the health check, once it has failed.
     unhealthy: Option<Backoff>,
 }
@@ -197,17 +186,9 @@ impl Wrapper {
         let restart =
             async || Witness::start(&self.peer, &self.auth, &self.launcher, self.args.kill_mode).await;
         let elected = wait_for_outcome(campaign, &mut witness, restart);
-        let (member, token, needs_lease) = match self.signals.unless_stopped(elected).await.transpose()? {
+        let (member, token) = match self.signals.unless_stopped(elected).await.transpose()? {
             None => return Ok(Some(0)),
-            Some(CampaignState::Leading { member, token, needs_lease }) => {
-                if !needs_lease && !std::mem::replace(&mut self.has_warned_of_overlap, true) {
-                    print_line(
-                        "coterie: warning: the cluster has no leases, so the commands of two leaders can overlap; \
-                         start the seeds with --lease, or fence with the token",
-                    );
-                }
-                (member, token, needs_lease)
-            }
+            Some(CampaignState::Leading { member, token }) => (member, token),
             Some(CampaignState::Rejected(rejection)) => {
                 return Err(Failure::running(format!(
                     "cannot campaign in {election}: {}",
@@ -221,8 +202,7 @@ impl Wrapper {
         };
         inform(&format!("leading {election} with token {token}"));
         let (started, tree) = (time_including_suspend(), &mut witness.tree);
-        let mut term =
-            Term { campaign, member, token, needs_lease, tree, is_stopping: false, step_down: None };
+        let mut term = Term { campaign, member, token, tree, is_stopping: false, step_down: None };
         let ending = self.run_command(&mut term).await;
         let status = term.tree.kill().await;
         if term.step_down.is_none() {
@@ -293,8 +273,7 @@ impl Wrapper {
         let mut variables = Some(variables.map(|(name, value)| (name.to_owned(), value)).into());
         let lease = self.peer.active_until();
         let mut lease_end = Duration::MAX;
-        // A command that needs a lease never runs without a deadline.
-        let mut deadline = if term.needs_lease { Duration::ZERO } else { Duration::MAX };
+        let mut deadline = Duration::ZERO;
         let mut is_paused = false;
         let mut grace = std::pin::pin!(sleep(Duration::MAX));
         let mut check = JoinSet::new();

@@ -54,7 +54,8 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
     let (seeds, peers) = args.counts();
     let layout = Layout {
         base_port: args.base_port,
-        seed_args: args.times.for_seeds(),
+        // Short epochs are easier to follow.
+        seed_args: [args.times.for_seeds(), vec!["--first-epoch=0".to_owned()]].concat(),
         peer_args: args.for_peers(),
         secure: args.secure,
         is_demo: true,
@@ -303,7 +304,7 @@ impl Up {
         self.disrupted.insert(victim);
         let line = format!("kill -9 {} {} (pid {})", node.record.role, node.record.address, process.id());
         let (role, address) = (node.record.role(), node.record.address);
-        if role == Role::Peer && !self.args.times.lease().is_zero() {
+        if role == Role::Peer {
             witness::report_kill(&self.cluster, address);
         }
         self.board.mark_killed(victim);

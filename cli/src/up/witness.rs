@@ -1,4 +1,4 @@
-//! Makes `coterie up` the witness of the peers that it kills, so that a demo with leases shows a quick takeover.
+//! Makes `coterie up` the witness of the peers that it kills, so that no successor waits for their leases.
 
 use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::exit_report::report_exit;

@@ -300,11 +300,13 @@ fn up_forms_without_killed_peer_and_keeps_http_port() {
 #[test]
 fn up_passes_network_and_lease_options() {
     let run_dir = tempfile::tempdir().unwrap();
-    let (up, mut lines) = start(run_dir.path(), &["--network", "lan", "--lease", "500ms"]);
+    let (up, mut lines) =
+        start(run_dir.path(), &["--network", "lan", "--lease", "500ms", "--election", "jobs"]);
     assert!(lines.any(|line| line.contains(" ACTIVE ")));
     for node in records(&run_dir).as_array().unwrap() {
         let command_line = std::fs::read_to_string(format!("/proc/{}/cmdline", node["pid"])).unwrap();
         assert!(command_line.contains("--network\0lan"), "{command_line}");
+        assert!(!command_line.contains("\0seed\0") || command_line.contains("500ms"), "{command_line}");
     }
     stop_up(up);
 }

@@ -79,12 +79,7 @@ fn secure_cluster_shrinks_to_one_seed() {
 
 #[test]
 fn revoke_command_waits_for_leases() {
-    let mut cluster = TestCluster::form_secure(3, 1);
-    cluster.cluster.layout.seed_args = ["--lease", "2s"].map(str::to_owned).to_vec();
-    for seed in cluster.seeds() {
-        cluster.stop(seed);
-        cluster.start(seed);
-    }
+    let mut cluster = TestCluster::form_secure_with(3, 1, &["--lease", "2s"]);
     cluster.wait_for_all("ACTIVE", &[3]);
     let (succeeded, printed) = coterie(cluster.path(), &["revoke", &cluster.address(3).to_string()]);
     assert!(succeeded && printed.starts_with("revoked") && printed.contains("may hold a lease"), "{printed}");

@@ -8,10 +8,11 @@ use crate::common::{ClusterLogs, TestCluster, wait_for_success};
 
 const LEASE: Duration = Duration::from_secs(4);
 
-/// Starts three seeds that grant leases, and waits until both peers are active.
+/// Starts three seeds, and waits until two peers hold leases.
 fn form_with_leases() -> TestCluster {
     let lease = format!("{}s", LEASE.as_secs());
-    let mut cluster = TestCluster::prepare(3, 2, &["--lease", &lease], &["--messages", "0"]);
+    let mut cluster =
+        TestCluster::prepare(3, 2, &["--lease", &lease], &["--messages", "0", "--lease", &lease]);
     cluster.start_all();
     cluster.wait_for_all("ACTIVE", &cluster.peers());
     cluster.seeds().into_iter().for_each(|seed| wait_until_ready(&cluster, seed));

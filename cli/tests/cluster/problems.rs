@@ -126,55 +126,25 @@ fn doctor_prints_a_dead_seed_once() {
 }
 
 #[test]
-fn seed_without_a_lease_removes_the_fault_tolerance() {
+fn seeds_with_different_leases_are_reported_and_block_no_work() {
     let mut cluster = form(3, 1, "--lease=2s", &["--campaign", "cron"]);
     wait_until_clear(&cluster, 0);
     cluster.stop(2);
     wait_for(&cluster, 0, "seed_unavailable", &cluster.address(2).to_string());
     wait_for(&cluster, 0, "no_fault_tolerance", "a quorum needs 2 of 3");
-    cluster.cluster.layout.seed_args.pop();
+    *cluster.cluster.layout.seed_args.last_mut().unwrap() = "--lease=3s".to_owned();
     start_and_wait(&mut cluster, &[2]);
     for seed in cluster.seeds() {
-        // The comma shows that the reports of both seeds with a lease have arrived.
+        // The comma shows that the reports of both equal seeds have arrived.
         let problem = wait_for(&cluster, seed, "settings_differ", ", ");
         assert_eq!(problem["summary"], "the seeds differ in --lease");
         assert_eq!(problem["names"], json!([cluster.address(2).to_string()]));
-        wait_for(&cluster, seed, "no_fault_tolerance", "a lease needs 2 of 3");
     }
+    // A new holder needs the grant of the seed that differs.
     cluster.stop(1);
-    wait_for(&cluster, 0, "election_blocked", "has no lease");
-    wait_for(&cluster, 0, "no_leases", &cluster.address(2).to_string());
-    wait_for(&cluster, 0, "no_fault_tolerance", "a quorum needs 2 of 3");
-    let next_step = wait_for(&cluster, 0, "election_blocked", "")["next_step"].to_string();
-    assert!(next_step.contains("the seeds' outage"), "{next_step}");
-    let cause = wait_for(&cluster, 0, "election_blocked", "")["cause"].to_string();
-    assert!(cause.contains("--lease is missing on"), "{cause}");
-    let verdict = coterie(&cluster, &["doctor"]).1;
-    assert!(verdict.contains("more; also ") && verdict.contains(" warnings\n"), "{verdict}");
-
-    let find = |cluster: &TestCluster, is_wanted: &dyn Fn(&Value) -> bool| {
-        let is_found = became_true(|| history(cluster, "election=cron").iter().any(is_wanted));
-        assert!(is_found, "{:#?}", history(cluster, ""));
-        history(cluster, "election=cron").into_iter().find(is_wanted).unwrap()
-    };
-    let stop = find(&cluster, &|it| it["kind"] == "leases_stopped");
-    assert!(stop["text"].as_str().unwrap().contains(&cluster.address(2).to_string()), "{stop}");
-    find(&cluster, &|it| it["cause"]["kind"] == "leases_stopped" && it["cause"]["from"] == stop["at"]);
-    // Without any seed that grants leases, the problem ends, but the leases do not resume.
-    start_and_wait(&mut cluster, &[1]);
-    cluster.stop(0);
-    start_and_wait(&mut cluster, &[0]);
-    wait_until("equal settings", || list(&cluster, 0).iter().all(|it| it["kind"] != "settings_differ"));
-    cluster.stop(1);
-    cluster.cluster.layout.seed_args.push("--lease=2s".to_owned());
-    start_and_wait(&mut cluster, &[1]);
-    wait_for(&cluster, 0, "no_leases", "");
-    cluster.stop(2);
-    start_and_wait(&mut cluster, &[2]);
-    find(&cluster, &|it| it["kind"] == "leases_resumed");
-    let mut events = history(&cluster, "election=cron");
-    events.retain(|it| it["kind"].as_str().unwrap().starts_with("leases_"));
-    assert_eq!(events.len(), 2, "{events:#?}");
+    cluster.cluster.layout.peer_args = ["--campaign", "other"].map(str::to_owned).into();
+    let peer = cluster.add_peer();
+    cluster.wait_for_all("LEADING", &[peer]);
 }
 
 #[test]

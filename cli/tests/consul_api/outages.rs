@@ -128,7 +128,7 @@ fn index_rises_when_a_new_cluster_has_lower_epochs() {
     let query = begin(at, &format!("health/service/web?index={}", before.index()));
     wait_for_queries(&cluster, peer, 1);
     lose_seeds(&mut cluster);
-    cluster.cluster.layout.seed_args = ["--consul", "0"].map(str::to_owned).into();
+    cluster.cluster.layout.seed_args = ["--consul", "0", "--first-epoch", "0"].map(str::to_owned).into();
     let mark = cluster.mark();
     cluster.start(0);
     cluster.wait_for("the seed to listen", mark, &[0], |_, event| event.event == "LISTENING");

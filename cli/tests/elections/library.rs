@@ -66,6 +66,12 @@ async fn killed_leader_is_succeeded_and_queues_last_after_its_restart() {
     assert!(token_of(&mut cluster, mark, peer) > token);
 }
 
+/// The member can notice first that the seeds of the new cluster have not granted it a lease.
+async fn assert_lost_with_its_cluster(leadership: &Leadership) {
+    let reason = with_deadline(leadership.lost()).await;
+    assert!(matches!(reason, LossReason::ClusterChanged | LossReason::LeaseLapsed), "{reason:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_ends_campaigns_and_tokens_rise() {
     let mut cluster = form(1, &[]);
@@ -78,7 +84,7 @@ async fn restore_ends_campaigns_and_tokens_rise() {
     let next = queue(&second).await;
     lose_seeds(&mut cluster);
     let epoch = restore(&mut cluster, &file);
-    assert_eq!(with_deadline(leadership.lost()).await, LossReason::ClusterChanged);
+    assert_lost_with_its_cluster(&leadership).await;
     let next = with_deadline(next).await.unwrap().unwrap();
     assert!(next.token() > epoch && epoch > leadership.token(), "{next:?}");
     assert!(next.is_leader() && !leadership.is_leader());
@@ -98,7 +104,7 @@ async fn forced_recovery_ends_campaigns_and_tokens_rise() {
     assert_eq!(cluster.stop(survivor), Some(0));
     cluster.cluster.layout.seed_args = vec!["--force-new-cluster".to_owned(), former];
     cluster.start(survivor);
-    assert_eq!(with_deadline(leadership.lost()).await, LossReason::ClusterChanged);
+    assert_lost_with_its_cluster(&leadership).await;
     let next = with_deadline(next).await.unwrap().unwrap();
     assert!(next.token() > leadership.token() + 1_000_000, "{next:?}");
     assert_eq!(first.id(), Some(leadership.id()), "the member stays, and only its campaign ends");

@@ -169,7 +169,7 @@ impl Fixture {
         std::fs::write(cluster.path().join("http.token"), HTTP_TOKEN).unwrap();
         cluster.cluster.layout.seed_args = node_options(&cluster, &["--lease", LEASE, OLDEST_VERSION]);
         cluster.start(HELD_BACK);
-        cluster.cluster.layout.seed_args = node_options(&cluster, &["--lease", LEASE]);
+        cluster.cluster.layout.seed_args = node_options(&cluster, &["--lease", LEASE, "--first-epoch=0"]);
         cluster.start_all();
 
         let (victim, mut dead) =

@@ -4,7 +4,7 @@ use coterie_common::Version;
 use coterie_common::identity::seed_list::SeedList;
 use serde_json::{Value, json};
 
-use super::fixture::{Expected, Fixture, Protocol, RELEASE, fits, latest_build};
+use super::fixture::{Expected, Fixture, LEASE, Protocol, RELEASE, fits, latest_build};
 
 /// Returns whether `text` matches `pattern`, in which `*` stands for any text.
 fn matches(text: &str, pattern: &str) -> bool {
@@ -68,7 +68,13 @@ pub(super) fn members_table(fixture: &mut Fixture, name: &str) {
             Protocol::Json => "versions=json release=json".to_owned(),
         };
         let draining = if member.is_draining { " draining" } else { "" };
-        format!("{address} incarnation={incarnation} degree=* {versions}{draining}{}", member.tags_text())
+        // The upgrade has made the fixture's own members holders. A later member is one if it campaigns.
+        let is_holder = matches!(member.name, Some("web" | "drained" | "older")) || member.leads.is_some();
+        let lease = if is_holder { format!(" lease={LEASE}") } else { String::new() };
+        format!(
+            "{address} incarnation={incarnation} degree=* {versions}{lease}{draining}{}",
+            member.tags_text()
+        )
     };
     let head = format!("epoch *, {} members", fixture.members.len());
     wait_for_lines(fixture, &format!("{name} --versions"), with_head(&head, fixture.members.iter().map(row)));

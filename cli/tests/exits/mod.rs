@@ -14,13 +14,9 @@ use crate::common::{ClusterLogs, TestCluster, program, run, unique_ip};
 
 /// Starts three seeds whose lease outlasts every wait of a test, so that only a proof can remove a member.
 pub(crate) fn form(secure: bool) -> TestCluster {
-    form_with_lease(secure, "60s")
-}
-
-pub(crate) fn form_with_lease(secure: bool, lease: &str) -> TestCluster {
     let layout = Layout {
         ip: unique_ip(),
-        seed_args: vec![format!("--lease={lease}")],
+        seed_args: ["--lease=60s", "--pause-tolerance=0s"].map(str::to_owned).into(),
         program: program(),
         secure,
         ..Layout::for_current_exe(3, 0).unwrap()
@@ -30,10 +26,10 @@ pub(crate) fn form_with_lease(secure: bool, lease: &str) -> TestCluster {
     cluster
 }
 
-/// Sets the options of the peers that start from now on.
+/// Sets the options of the peers that start from now on. They hold leases.
 fn set_options(cluster: &mut TestCluster, options: &[&str]) {
     cluster.cluster.layout.peer_args =
-        ["--messages=0"].iter().chain(options).map(|it| (*it).to_owned()).collect();
+        ["--messages=0", "--lease=60s"].iter().chain(options).map(|it| (*it).to_owned()).collect();
 }
 
 /// Adds a peer with `options`, and waits until it has a lease.

@@ -275,6 +275,7 @@ fn http_view_follows_new_cluster() {
     let before = json(at, "/v1/view")["epoch"].as_u64().unwrap();
     cluster.kill(0);
     std::fs::remove_dir_all(cluster.cluster.nodes[0].record.data.clone().unwrap()).unwrap();
+    cluster.cluster.layout.seed_args.push("--first-epoch=0".to_owned());
     cluster.start(0);
     wait_until("the view of the new cluster", || json(at, "/v1/view")["epoch"].as_u64().unwrap() < before);
     assert_eq!(member_count(at), 1);

@@ -17,6 +17,9 @@ from test_page import LONG_TIMEOUTS
 
 ROWS = "#content tbody"
 
+# No lapse precedes the proof of an exit.
+LONG_LEASE = ("--lease", "60s")
+
 # Returns the colour of each cell in the first row of the map, and of each candidate by name.
 COLOURS = """
 const canvas = document.querySelector('#owners canvas');
@@ -50,10 +53,17 @@ class ViewsCase(PageCase):
         self.programs.start_node("seed", "seed", port, "--http", self.http, *options, *LONG_TIMEOUTS)
         wait("the seed", lambda: self.get("seeds").get("leader"))
 
-    def start_peer(self, name, zone, *options):
+    def start_peer(self, name, zone, *options, state_of=None):
         port, tags = self.programs.port(), ("--tag", f"name={name}", "--tag", f"zone={zone}")
+        options += ("--state-dir", f"state-{state_of or name}")
         self.nodes[name] = self.programs.start_node(name, "peer", port, *tags, *options, *LONG_TIMEOUTS)
         wait(f"{name} to join", lambda: self.get(f"members/127.0.0.1:{port}"))
+
+    def kill_and_prove(self, name):
+        """Kills a holder, and lets a peer in zone b prove its exit. Its death then ends its work before a lapse can."""
+        self.nodes[name].kill()
+        wait(f"the mark on {name}", lambda: self.get("seeds").get("unreachable"))
+        self.start_peer(f"witness-{len(self.nodes)}", "b", state_of=name)
 
     def start_web(self, zone):
         """Starts `web-ZONE`, whose instance is unhealthy while the file `broken-ZONE` exists."""
@@ -117,18 +127,18 @@ class ViewsTest(ViewsCase):
         self.expect("#summary", "^2 of 3 available, 1 unhealthy$")
 
     def test_dead_member_keeps_its_row_and_its_page(self):
-        self.start_seed()
+        self.start_seed(*LONG_LEASE)
         for zone in "ab":
             self.start_peer(f"host-{zone}", zone, "--service", "web:8000", "--campaign", "cron")
         self.visit("members?by=tag.zone")
         self.expect(ROWS, r"^host-a \S+ alive web leader of cron zone=a$")
-        self.nodes["host-a"].kill()
+        self.kill_and_prove("host-a")
         self.expect("#content", r"^zone=a 0 members, 1 lost .* died: its port refuses connections .* leader of cron")
         self.assert_view_readable("members")
         self.browser.find_element(By.LINK_TEXT, "host-a").click()
         self.browser.refresh()
         self.expect("#heading", "^Members host-a died: its port refuses connections")
-        self.expect("#history li.died", "host-a died.* 2 related events: service web; election cron$")
+        self.expect("#history li.died", "host-a died.* 4 related events: service web; election cron$")
         self.assert_view_readable("member")
         self.expect_view("", "^Services web: 1 of 1 available, 1 lost$", "#services")
 
@@ -167,12 +177,12 @@ class ViewsTest(ViewsCase):
         self.assertEqual(self.focused().text, "web")
 
     def test_service_and_election_that_ended_keep_their_pages(self):
-        self.start_seed()
+        self.start_seed(*LONG_LEASE)
         self.start_peer("first", "a", "--campaign", "cron")
         self.visit("elections?by=tag.zone")
         self.expect("#content", r"^zone=a 1 of 1 with a confirmed leader .* cron first leads fencing token \d+")
         self.start_peer("second", "b", "--campaign", "cron", "--service", "web:8000")
-        self.nodes["first"].kill()
+        self.kill_and_prove("first")
         self.expect("#content", r"^zone=b .* cron second leads fencing token \d+")
         self.assert_view_readable("elections")
         self.browser.find_element(By.LINK_TEXT, "cron").click()
@@ -188,8 +198,19 @@ class ViewsTest(ViewsCase):
         self.expect("#summary", "^no instance$")
         wait("the events of the instance", lambda: self.browser.all("#history .removed ~ .added"))
 
+    def test_lapse_is_the_cause_of_a_takeover_from_a_paused_leader(self):
+        self.start_seed("--pause-tolerance", "60s")
+        self.start_peer("first", "a", "--campaign", "cron", "--lease", "4s")
+        self.visit("elections/cron")
+        self.expect("#summary", "first leads")
+        self.start_peer("second", "b", "--campaign", "cron")
+        self.expect("#view", "1 candidate waits")
+        self.nodes["first"].pause()
+        self.expect("#history li", "second .* first lost its campaigns and candidacies, because it had no lease")
+        self.assert_view_readable("lapse")
+
     def test_map_shows_the_owners_and_a_shard_its_history(self):
-        self.start_seed()
+        self.start_seed(*LONG_LEASE)
         self.start_peer("worker-a", "a", "--shard-group", "jobs:8,mail:16384")
         self.start_peer("worker-b", "b", "--shard-group", "jobs:8")
         self.visit("shard-groups")
@@ -206,14 +227,14 @@ class ViewsTest(ViewsCase):
         shard = owners.index("worker-b")
         self.browser.all("#owners canvas")[0].send_keys(Keys.HOME, Keys.ARROW_RIGHT * shard)
         self.expect("#owners", rf"^shard {shard}: worker-b, fencing token \d+")
-        self.nodes["worker-b"].kill()
+        self.kill_and_prove("worker-b")
         self.expect("#owners", rf"^shard {shard}: worker-a, fencing token \d+")
         self.browser.refresh()
         self.expect("#history", f"^History of shard {shard} .*worker-a.* worker-b died: .* evidence .*worker-b")
         self.assert_view_readable("shard")
 
         self.expect_view("shard-groups/mail?shard=16383", r"^shard 16383: worker-a, fencing token \d+", "#owners")
-        self.nodes["worker-a"].kill()
+        self.kill_and_prove("worker-a")
         self.expect("#owners", "^shard 16383 has no owner")
         self.expect("#summary", "^16384 shards, 16384 without an owner$")
         self.assert_view_readable("largest-group")

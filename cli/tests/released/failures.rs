@@ -24,9 +24,9 @@ fn observe_until(observed: &mut Observed, seed: SocketAddr, entries: [&str; 2]) 
     });
 }
 
-fn form(seed_options: &[&str]) -> TestCluster {
+fn form(options: &[&str]) -> TestCluster {
     let [seed_options, peer_options] =
-        [seed_options, &["--messages=0"]].map(|own| [&["--http=0"], own, &LONG_TIMEOUTS].concat());
+        [&[][..], &["--messages=0"]].map(|own| [&["--http=0"], own, options, &LONG_TIMEOUTS].concat());
     let mut cluster = TestCluster::prepare(1, 1, &seed_options, &peer_options);
     cluster.start_all();
     cluster
@@ -39,11 +39,11 @@ fn add_failing_work(observed: &mut Observed) {
     let has_logged = |event| cluster.whole_log(PEER).iter().any(|it| it.event == event);
 
     // A candidate fails when it is dropped.
-    start("/v1/elections/cron/candidates?ttl=60s").expect("leading");
+    start("/v1/elections/cron/candidates?ttl=2s").expect("leading");
     let stopped = ["/v1/seeds .stopped_elections[] string", "coterie_election_leader_active 0"];
     observe_until(observed, seed, stopped);
     wait_until("a pause of the candidacies", || {
-        start("/v1/shard-groups/mail/candidates?shards=1&ttl=60s").expect("leading");
+        start("/v1/shard-groups/mail/candidates?shards=1&ttl=2s").expect("leading");
         wait_until("the failure", || http::json(seed, "/v1/shard-groups/mail")["candidates"] == json!([]));
         has_logged("CANDIDACY_FAILING")
     });

@@ -32,6 +32,11 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
+    /// Returns whether no writer has ever been elected.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.held.is_empty() && self.tokens.is_empty()
+    }
+
     fn begin(&mut self, leadership: Result<Leadership, Error>) -> u64 {
         let leadership = leadership.unwrap();
         let token = leadership.token();

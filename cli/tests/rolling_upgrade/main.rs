@@ -3,6 +3,7 @@
 //! The load changes tags and health, and hands a leadership over. Every peer owns shards and has an instance. One more
 //! peer serves Consul's API and DNS, exchanges broadcasts, and is upgraded with its registrations file and taken back.
 //! An operator drains one peer before the upgrade, and ends that drain after it. The seeds keep their history.
+//! A cluster without leases first gets them, as the manual says. `leases` has the upgrade that omits that step.
 //! A Python member stays through the upgrade too. It needs `python3`, and the package built in `clients/python`.
 //!
 //! The tests need the release's `coterie` program in `COTERIE_PROGRAM_64252871`. `.ci/full upgrade` builds it and runs them.
@@ -11,6 +12,7 @@
 
 mod features;
 mod integrations;
+mod leases;
 mod old_cluster;
 mod old_package;
 mod operators;
@@ -23,6 +25,7 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use coterie::{LocalMember, ServiceInstance, Tags, View};
 use coterie_common::net::platform::private_file;
@@ -35,6 +38,7 @@ use tokio::runtime::Runtime;
 use crate::common::http::{get, http_address};
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, became_true, command, unique_ip, wait_until};
 use crate::features::{HEALTH_FILE, SHARDS, Turns};
+use crate::leases::PlainPeer;
 use crate::python::PythonMember;
 use crate::raft::{old_and_new_programs, snapshots_installed};
 
@@ -95,7 +99,8 @@ struct Mixed {
     cluster: TestCluster,
     old: PathBuf,
     new: PathBuf,
-    has_leases: bool,
+    /// The seeds' lease, or zero while they grant none.
+    lease: Duration,
     runtime: Runtime,
     writers: Vec<LocalMember>,
     /// The writers change their tags while this is above `written`.
@@ -147,7 +152,7 @@ impl Mixed {
             cluster,
             old,
             new,
-            has_leases: secure,
+            lease: Duration::from_secs(if secure { 5 } else { 0 }),
             runtime,
             writers: Vec::new(),
             wanted,
@@ -256,9 +261,7 @@ impl Mixed {
         if let Some(agent) = self.agent {
             self.wait_for_first_registrations(agent);
         }
-        if self.has_leases {
-            self.wait_for_leases();
-        }
+        self.wait_for_leases();
         self.check_python_members();
         self.write(1);
     }
@@ -332,13 +335,18 @@ fn text(output: &Output) -> String {
 
 fn upgrade_under_load(secure: bool) {
     let mut mixed = Mixed::start(secure);
+    if !secure {
+        mixed.enable_leases();
+    }
+    let start = mixed.cluster.mark();
     mixed.drain_as_operator();
-    // With leases, a loaded leader may lose its lease. Without them, nothing may end its leadership.
+    // A loaded leader may lose the short lease of the secure cluster. Nothing may end a leadership with the manual's lease.
     let leader = (!secure).then(|| mixed.wait_for_services_and_leader());
     let ids: Vec<_> = mixed.writers.iter().map(LocalMember::id).collect();
     let (old, new) = (mixed.old.clone(), mixed.new.clone());
     mixed.check_shards_and_instances();
     mixed.add_first_python_member();
+    let mut plain = PlainPeer::start(&mixed);
     let history = mixed.cluster_events(0);
 
     // Both other seeds are old, so an old seed sends the snapshot.
@@ -386,7 +394,7 @@ fn upgrade_under_load(secure: bool) {
             command().args(["drain", &address]).args(options).current_dir(mixed.cluster.path()).output();
         assert!(text(drain.as_ref().unwrap()).contains(outcome), "{drain:?}");
     }
-    mixed.add_peer(&old);
+    let late_peer = mixed.add_peer(&old);
     mixed.add_python_member("a-late");
     mixed.wait_for_agreement();
 
@@ -402,14 +410,14 @@ fn upgrade_under_load(secure: bool) {
     start_seed(&mut mixed.cluster, 1, &new);
     mixed.wait_for_agreement();
 
-    let mark = mixed.cluster.mark();
+    mixed.cluster.poll_logs();
     let is_removal = |event: &str| matches!(event, "DEAD_CONFIRMED" | "LEFT" | "DECLARED_DEAD");
     let removals: Vec<_> = mixed.cluster.seen.iter().filter(|(_, event)| is_removal(&event.event)).collect();
     assert!(removals.is_empty(), "{removals:?}");
     assert_eq!(mixed.writers.iter().map(LocalMember::id).collect::<Vec<_>>(), ids);
     if let Some(leader) = leader {
         assert_eq!(mixed.wait_for_services_and_leader(), leader);
-        let lost = mixed.cluster.seen.iter().find(|(_, event)| event.event == "SHARDS_LOST");
+        let lost = mixed.cluster.seen[start..].iter().find(|(_, event)| event.event == "SHARDS_LOST");
         assert!(lost.is_none(), "{lost:?}");
     }
 
@@ -419,15 +427,16 @@ fn upgrade_under_load(secure: bool) {
     }
     mixed.end_drain_as_operator();
 
-    // Old and new nodes still detect a death together.
-    let dead = mixed.cluster.address(old_peer);
-    mixed.cluster.kill(old_peer);
-    let others: Vec<usize> =
-        (0..mixed.cluster.cluster.nodes.len()).filter(|node| *node != old_peer).collect();
-    mixed.cluster.wait_for_death(mark, dead, &others);
+    assert_eq!(plain.lease(&mixed), Some(mixed.lease), "the upgrade makes every member a holder");
+    plain.restart(&mixed);
+    mixed.check_successors_wait_for_killed_holders([old_peer, late_peer]);
     mixed.wait_for_agreement();
+    assert_eq!(plain.lease(&mixed), None);
+    check_waiting_campaign_takes_over(&mut mixed);
+}
 
-    // A campaign that waited during the upgrade takes over with a higher token.
+/// Checks that a campaign that waited during the upgrade takes over with a higher token.
+fn check_waiting_campaign_takes_over(mixed: &mut Mixed) {
     let before = mixed.wait_for_services_and_leader();
     let is_leader = |peer: &usize| before["address"] == mixed.cluster.address(*peer).to_string();
     let leader = mixed.cluster.peers().into_iter().find(is_leader).unwrap();
@@ -438,7 +447,7 @@ fn upgrade_under_load(secure: bool) {
 }
 
 #[test]
-fn insecure_cluster_upgrades_without_removals() {
+fn insecure_cluster_gets_leases_and_upgrades_without_removals() {
     upgrade_under_load(false);
 }
 

@@ -22,7 +22,7 @@ with coterie.join(f"{ip}:0", seeds=Path("config.csv"), token=token, failure_time
             other_team = "accepted"
         except coterie.RejectedError as error:
             other_team = str(error)
-        while token and not member.is_active():
+        while not member.is_active():
             time.sleep(0.05)
         assert member.id() == first_id
         member.set_tags({"name": name, "port": line.strip(), "other_team": other_team}, timeout=None)

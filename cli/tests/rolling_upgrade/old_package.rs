@@ -124,7 +124,12 @@ impl Upgrade {
         let mut old = Candidate::start(&cluster, "old", &old_package, &["jobs"]);
         old.wait_for_acts(&WORK);
         let mut new = Candidate::start(&cluster, "new", CLIENT.as_ref(), &["jobs", "spare"]);
-        new.wait_for_acts(&["spare"]);
+        cluster.wait("both joins", 0, |events| {
+            events.iter().filter(|(node, event)| *node == 0 && event.event == "REGISTERED").count() >= 2
+        });
+        if lease.is_some() {
+            new.wait_for_acts(&["spare"]);
+        }
         Upgrade { cluster, new_program, old_package, old, new }
     }
 
@@ -180,6 +185,10 @@ fn replace_seeds_in_turn(lease: Option<&str>) {
 
     upgrade.replace_seed(1);
     upgrade.replace_seed(2);
+    if lease.is_none() {
+        assert!(upgrade.new.acts("spare").is_empty(), "the successor has led without a lease");
+        wait_until("the upgrade", || upgrade.run("upgrade").contains("from version 8 to version 9"));
+    }
     wait_until("the end of the old member's run", || {
         upgrade.old.stderr().contains("was removed from the cluster")
     });
@@ -200,7 +209,8 @@ fn python_leader_of_64252871_with_a_lease_hands_over() {
     replace_seeds_in_turn(Some("5s"));
 }
 
-/// The member leads until the last old seed stops, so it cannot resign. It also keeps answering probes.
+/// The member leads until the last old seed stops, so it cannot resign. It also keeps answering probes. Its successor gets
+/// a lease only from the upgrade, which the seeds refuse until they have removed the member.
 #[test]
 fn python_leader_of_64252871_without_a_lease_hands_over() {
     replace_seeds_in_turn(None);

@@ -32,6 +32,9 @@ pub(crate) fn wait_for_traps(grandchild: i32) {
 const SERVE: &str = "(trap '' TERM INT HUP USR1; exec sleep 100) & echo run $$ $!
 until read status; do :; done; exit $status";
 
+/// A peer with this lease stays a member after its crash.
+const LONG_LEASE: &str = "--lease=60s";
+
 /// A service that is healthy from the start.
 const SERVICE: [&str; 4] = ["--service", "web:8080", "--health-check", "cmd:true"];
 
@@ -195,7 +198,7 @@ fn clean_exit_is_a_leave_and_any_other_is_a_death() {
 fn crash_is_known_before_a_lease_allows_the_death() {
     let cluster = form(&["--lease", "60s"]);
     let client = Client::join(&cluster);
-    let mut peer = Peer::serve(&cluster, &SERVICE, "");
+    let mut peer = Peer::serve(&cluster, &[&SERVICE[..], &[LONG_LEASE]].concat(), "");
     client.wait_for("a healthy instance", Endpoint::is_available);
     peer.type_line("1");
     client.wait_for("an unhealthy instance", |it| it.instance.health == Health::Unhealthy);
@@ -206,7 +209,7 @@ fn crash_makes_a_registered_instance_unhealthy_and_keeps_its_file() {
     let cluster = form(&["--lease", "60s"]);
     let client = Client::join(&cluster);
     let (http, file) = (free_address(&cluster), cluster.path().join("registrations.json"));
-    let options = ["--http", &http.to_string(), "--registrations-file", file.to_str().unwrap()];
+    let options = ["--http", &http.to_string(), "--registrations-file", file.to_str().unwrap(), LONG_LEASE];
     let mut peer = Peer::serve(&cluster, &options, "");
     crate::registrations::register(http.socket(), "web", &serde_json::json!({"service": "web", "port": 80}));
     client.wait_for("a healthy instance", Endpoint::is_available);
@@ -227,7 +230,7 @@ fn detailed_instances_drain_and_fail_with_the_command() {
     let port = listener.local_addr().unwrap().port();
     let services = |name: &str| format!("{name}:{port},id=checked,address=127.0.0.1,{name}:none");
 
-    let mut failing = Peer::serve(&cluster, &["--service", &services("web")], "");
+    let mut failing = Peer::serve(&cluster, &["--service", &services("web"), LONG_LEASE], "");
     wait_until("both instances", || count("web", Endpoint::is_available) == 2);
     failing.type_line("1");
     wait_until("their failure", || count("web", |it| it.instance.health == Health::Unhealthy) == 2);

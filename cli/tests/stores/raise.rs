@@ -11,9 +11,9 @@ use coterie_common::Version;
 use coterie_common::wire::codec::to_bytes;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 
-use super::archive::{Stored, get};
+use super::archive::{Seed, Stored, get};
 use super::together::{FIRST_RELEASE, archives, check_each, first_event};
-use crate::common::wait_until;
+use crate::common::{became_true, wait_until};
 
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
@@ -24,6 +24,13 @@ const RAISED_FORMAT: u32 = 12;
 /// Returns the archives below version 8.
 fn old_archives() -> impl Iterator<Item = (&'static str, &'static str)> {
     archives().filter(|(release, _)| *release != "64252871")
+}
+
+/// Returns the index of the last entry that `seed` has applied.
+fn last_applied(seed: &Seed) -> u64 {
+    let metrics = get(seed.http, "/metrics").2;
+    let value = metrics.lines().find_map(|line| line.strip_prefix("coterie_applied "));
+    value.unwrap_or_else(|| panic!("no applied index in {metrics}")).parse().unwrap()
 }
 
 /// The rows of a store.
@@ -49,12 +56,21 @@ impl Stored {
         }
     }
 
-    /// Kills all seeds as soon as one logs `event`.
+    /// Kills all seeds as soon as one logs `event`. Fails after a whole deadline in which they apply no entry, because the
+    /// replay of the stored entries can take longer than one deadline on a busy machine.
     fn kill_at(&self, event: &str) {
         let mut seeds = self.start_all();
-        wait_until(event, || {
-            seeds.iter_mut().any(|seed| seed.log.events().iter().any(|it| it.event == event))
-        });
+        let has_logged = |seed: &mut Seed| seed.log.events().iter().any(|it| it.event == event);
+        let mut applied = [0; 3];
+        // A faulty seed could commit new entries for ever.
+        for _ in 0..10 {
+            if became_true(|| seeds.iter_mut().any(has_logged)) {
+                return;
+            }
+            let before = std::mem::replace(&mut applied, seeds.each_ref().map(last_applied));
+            assert_ne!(applied, before, "waited for {event}, and the seeds stay at these entries");
+        }
+        panic!("waited ten deadlines for {event}, and the seeds have reached the entries {applied:?}");
     }
 
     /// Runs the raise, and then leaves its first entry as the last one in the logs of this number of `holders`. The other

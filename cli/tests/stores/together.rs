@@ -18,6 +18,12 @@ use serde_json::{Map, Value, json};
 use super::archive::{self, Seed, Stored, extract, includes};
 use crate::common::{became_true, command, manifest, wait_until};
 
+/// With this lease the seeds keep the stored members, which do not run.
+const LONG_LEASE: &str = "--lease=60s";
+
+/// With this lease the seeds remove the stored members after about 10 s. Until then, a candidate blocks the upgrade.
+const SHORT_LEASE: &str = "--lease=1s";
+
 /// Moves the calling thread, with its later sockets and children, into a new network namespace.
 pub(super) fn enter_new_network() {
     let (mut ready, output) = std::io::pipe().unwrap();
@@ -31,10 +37,14 @@ pub(super) fn enter_new_network() {
 }
 
 impl Stored {
-    /// Starts the seed at this position of the archive. With this lease it keeps the stored members, which do not run.
+    /// Starts the seed at this position of the archive. It keeps the stored members.
     pub(super) fn start_in_place(&self, position: usize) -> Seed {
+        self.start_with(position, LONG_LEASE)
+    }
+
+    fn start_with(&self, position: usize, lease: &str) -> Seed {
         let name = self.seeds()[position];
-        self.start_at(name.parse().unwrap(), name, &["--failure-timeout=4s", "--lease=60s"])
+        self.start_at(name.parse().unwrap(), name, &["--failure-timeout=4s", lease])
     }
 
     pub(super) fn start_all(&self) -> [Seed; 3] {
@@ -70,6 +80,9 @@ impl Stored {
 
     /// Checks that each stored token allows a read unless it was revoked.
     fn assert_tokens(&self) {
+        if !self.directory.path().join("revoked.token").exists() {
+            return;
+        }
         // Beside this copy of the seed list, the command finds no seed's key.
         let (files, laptop) = (self.directory.path(), tempfile::tempdir().unwrap());
         fs::copy(files.join("config.csv"), laptop.path().join("config.csv")).unwrap();
@@ -90,10 +103,21 @@ impl Stored {
         self.assert_one_cluster(&mut seeds);
         assert_raised(&seeds, version);
         self.assert_work(&seeds);
-        if self.directory.path().join("revoked.token").exists() {
-            self.assert_tokens();
-        }
+        self.assert_tokens();
         seeds
+    }
+
+    fn has_candidates(&self) -> bool {
+        self.expected["features"]["/v1/elections"]["elections"].as_array().is_some_and(|it| !it.is_empty())
+    }
+
+    /// The stored candidates do not run, so no seed can give them a lease.
+    fn assert_upgrade_is_refused(&self) {
+        wait_until("the refusal that names a candidate", || {
+            let output = self.run(&["upgrade"]);
+            assert!(!output.status.success(), "{output:?}");
+            String::from_utf8_lossy(&output.stderr).contains("and has no lease")
+        });
     }
 
     fn upgrade(&self) {
@@ -164,15 +188,35 @@ pub(super) fn check_each(
     });
 }
 
-/// The seeds are killed after both entries of the raise, and again after `coterie upgrade`.
+/// The seeds are killed after both entries of the raise, and again after `coterie upgrade` if no stored candidate blocks it.
 #[test]
 fn three_released_stores_raise_their_cluster_and_upgrade() {
     check_each(archives(), |stored| {
         drop(stored.start_and_check(Version::OLDEST));
         let seeds = stored.start_and_check(Version::OLDEST);
+        if stored.has_candidates() {
+            return stored.assert_upgrade_is_refused();
+        }
         stored.upgrade();
         drop(seeds);
         stored.start_and_check(Version::LATEST);
+    });
+}
+
+#[test]
+fn three_released_stores_upgrade_after_the_removal_of_their_candidates() {
+    check_each(archives(), |stored| {
+        if !stored.has_candidates() {
+            return;
+        }
+        let mut seeds = [0, 1, 2].map(|position| stored.start_with(position, SHORT_LEASE));
+        stored.assert_one_cluster(&mut seeds);
+        stored.upgrade();
+        drop(seeds);
+        let mut seeds = stored.start_all();
+        stored.assert_one_cluster(&mut seeds);
+        assert_raised(&seeds, Version::LATEST);
+        stored.assert_tokens();
     });
 }
 
@@ -216,26 +260,39 @@ fn leaves_since(stored: &Stored, seed: &Seed) -> usize {
 /// the election and commit the tail. Otherwise it must drop it.
 fn assert_tail_is_settled(name: &str, second: usize, keeps_upgrade: bool, leaves: usize) {
     enter_new_network();
+    for version in [Version::OLDEST, Version::LATEST] {
+        settle_tail_and_restart(name, second, keeps_upgrade, leaves, version);
+    }
+}
+
+/// Restarts the settled cluster at `version`. It keeps its stored work only without the upgrade, which that work blocks.
+fn settle_tail_and_restart(name: &str, second: usize, keeps_upgrade: bool, leaves: usize, version: Version) {
+    let keeps_work = version == Version::OLDEST;
+    let lease = if keeps_work { LONG_LEASE } else { SHORT_LEASE };
     let stored = Stored::unpack("64252871", name);
     let started = wall().to_string();
-    let (first, second_seed) = (stored.start_in_place(0), stored.start_in_place(second));
+    let (first, second_seed) = (stored.start_with(0, lease), stored.start_with(second, lease));
     wait_until("a view", || {
         TcpStream::connect(first.http).is_ok() && archive::get(first.http, "/v1/view").0 == 200
     });
-    let mut seeds = [first, second_seed, stored.start_in_place(3 - second)];
+    let mut seeds = [first, second_seed, stored.start_with(3 - second, lease)];
     stored.assert_one_cluster(&mut seeds);
     assert_raised(&seeds, Version::OLDEST);
     let upgrade = first_event(&seeds[0], "cluster_upgraded");
     assert_eq!(upgrade["at"].as_str().unwrap() < started.as_str(), keeps_upgrade, "{upgrade}");
-    stored.upgrade();
+    if keeps_work {
+        stored.assert_upgrade_is_refused();
+    } else {
+        stored.upgrade();
+    }
     drop(seeds);
     let mut seeds = stored.start_all();
     stored.assert_one_cluster(&mut seeds);
-    assert_raised(&seeds, Version::LATEST);
+    assert_raised(&seeds, version);
     for seed in &seeds {
         assert_eq!(leaves_since(&stored, seed), leaves);
     }
-    if leaves == 0 {
+    if keeps_work && leaves == 0 {
         stored.assert_work(&seeds);
     }
 }

@@ -147,8 +147,9 @@ impl Table {
             "until grep -q JOINED peer.log; do sleep 0.05; done; rm peer.log",
         )
         .unwrap();
-        let options =
-            format!("--http 0 --consul 0 --http-token {at}/write.secret --http-read-token {at}/read.secret");
+        let options = format!(
+            "--lease 3s --http 0 --consul 0 --http-token {at}/write.secret --http-read-token {at}/read.secret"
+        );
         for name in ["none", "read.secret", "write.secret"] {
             fs::write(laptop.path().join(name), name).unwrap();
         }

@@ -179,7 +179,12 @@ fn upgrade_needs_every_seed_and_is_permanent() {
     for seed in cluster.seeds() {
         wait_for_metric(http_address(&cluster, seed), "coterie_cluster_version 9");
     }
-    expect(directory, &["members", "--versions"], 0, &[&format!("versions=8-9 release={RELEASE} zone=a")]);
+    expect(
+        directory,
+        &["members", "--versions"],
+        0,
+        &[&format!("versions=8-9 release={RELEASE} lease=10s zone=a")],
+    );
 }
 
 #[test]

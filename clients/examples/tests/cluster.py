@@ -12,16 +12,18 @@ EXAMPLES = ROOT / "clients/examples"
 # `.ci/full languages` builds the Java example into this directory.
 BUILT = ROOT / "target/languages"
 JAVA_LEADER = ["java", "-cp", BUILT, "Leader"]
+# For tests in which a successor waits for a lease.
+SHORT_LEASE = "3s"
 
 
 class Cluster(Programs):
     """Three seeds. With `token`, the peers require it for HTTP writes."""
 
-    def __init__(self, directory, has_leases, token=None, lease="3s"):
+    def __init__(self, directory, token=None, lease=None):
         super().__init__(directory)
         self.token, self.numbers = token, itertools.count()
         self.write("http.token", token or "")
-        options = ["--lease", lease] if has_leases else []
+        options = ["--lease", lease] if lease else []
         self.seeds = [self.start_node("seed", "seed", port, *options) for port in self.write_seed_list(3)]
 
     def start(self, name, *command, **variables):

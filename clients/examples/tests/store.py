@@ -52,17 +52,16 @@ class Store:
         last = self.writes[-SETTLED_WRITES:]
         return last[0] if len(last) == SETTLED_WRITES and len(set(last)) == 1 and last[0].is_stored else None
 
-    def check(self, has_leases):
-        """Checks that a token has one holder, that tokens rise, and with leases that no two holders overlap."""
+    def check(self):
+        """Checks that a token has one holder, that tokens rise, and that no two holders overlap."""
         writes = list(self.writes)
         holders, last_tokens = {}, {}
         for token, signature, _ in writes:
             assert holders.setdefault(token, signature) == signature, f"token {token} has two holders"
             assert token >= last_tokens.get(signature, 0), f"the token {signature} fell to {token}"
             last_tokens[signature] = token
-        if has_leases:
-            # A holder can stall between its check of the deadline and its write, so one write can be late. It makes
-            # the next check after that write. A second late write thus proves that a check passed while the
-            # successor was at work. This argument needs no clock.
-            for write, count in Counter(write for write in writes if not write.is_stored).items():
-                assert count == 1, f"overlap: {count} writes {write.signature} with the old token {write.token}"
+        # A holder can stall between its check of the deadline and its write, so one write can be late. It makes
+        # the next check after that write. A second late write thus proves that a check passed while the
+        # successor was at work. This argument needs no clock.
+        for write, count in Counter(write for write in writes if not write.is_stored).items():
+            assert count == 1, f"overlap: {count} writes {write.signature} with the old token {write.token}"

@@ -37,14 +37,14 @@ def build(directory, source):
 
 
 def test_example_writes_to_an_ipv6_store(tmp_path):
-    with Cluster(tmp_path, has_leases=False) as cluster:
+    with Cluster(tmp_path) as cluster:
         candidate = HttpCandidate(cluster, "Java", JAVA_LEADER, [Store(cluster, is_ipv6=True)])
         candidate.process.wait_for_output("^stored with token")
 
 
 def test_failed_work_is_reported_and_the_standby_takes_over(tmp_path):
     command = build(tmp_path, with_work('throw new IllegalStateException("the work failed");'))
-    with Cluster(tmp_path, has_leases=False) as cluster:
+    with Cluster(tmp_path) as cluster:
         store = Store(cluster)
         failing = HttpCandidate(cluster, "Java", command, [store])
         failing.process.wait_for_output("with token")
@@ -55,7 +55,7 @@ def test_failed_work_is_reported_and_the_standby_takes_over(tmp_path):
 
 
 def test_stop_signal_withdraws_the_candidate(tmp_path):
-    with Cluster(tmp_path, has_leases=False) as cluster:
+    with Cluster(tmp_path) as cluster:
         candidate = HttpCandidate(cluster, "Java", JAVA_LEADER, [Store(cluster)])
         candidate.process.wait_for_output("^stored with token")
         candidate.process.child.terminate()
@@ -81,7 +81,7 @@ def test_replaced_work_stops_at_the_deadline(tmp_path):
 def test_java_sets_no_timeout_on_the_stream(tmp_path):
     """Such a timeout ends the stream only from Java 26 on. The test inspects the requests, so it works on any Java."""
     source = SOURCE.replace("HTTP.send(", "TimeoutPrinter.send(") + TIMEOUT_PRINTER
-    with Cluster(tmp_path, has_leases=False) as cluster:
+    with Cluster(tmp_path) as cluster:
         process = HttpCandidate(cluster, "Java", build(tmp_path, source), [Store(cluster)]).process
         assert process.wait_for_output(r"/candidates has a timeout: (\w+)\n")[1] == "false"
         assert process.wait_for_output(r"/renew has a timeout: (\w+)\n")[1] == "true"

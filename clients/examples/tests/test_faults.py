@@ -4,25 +4,23 @@ import itertools
 from collections import Counter
 
 import pytest
-from cluster import EXAMPLES, JAVA_LEADER, Cluster, HttpCandidate, PythonCandidate, RustCandidate
+from cluster import EXAMPLES, JAVA_LEADER, SHORT_LEASE, Cluster, HttpCandidate, PythonCandidate, RustCandidate
 from processes import wait_until
 from store import Store
-
-with_and_without_leases = pytest.mark.parametrize("has_leases", [True, False], ids=["leases", "no_leases"])
 
 
 class Contest:
     """Candidates that compete for stores: one store in an election, and one for each shard in a group."""
 
-    def __init__(self, stores, candidates, has_leases):
-        self.stores, self.candidates, self.has_leases = stores, candidates, has_leases
+    def __init__(self, stores, candidates):
+        self.stores, self.candidates = stores, candidates
 
     def wait_for_holders(self, description, is_wanted=lambda holders: True):
         """Waits until each store has one settled holder and `is_wanted` accepts their list, which it returns."""
 
         def find():
             for store in self.stores:
-                store.check(self.has_leases)
+                store.check()
             by_signature = {candidate.signature(): candidate for candidate in self.candidates}
             holders = [(write := store.settled()) and by_signature.get(write.signature) for store in self.stores]
             return all(holders) and is_wanted(holders) and holders
@@ -42,13 +40,12 @@ class Contest:
         undo()
 
 
-@with_and_without_leases
-def test_every_language_leads_again_after_every_fault(tmp_path, has_leases):
-    with Cluster(tmp_path, has_leases, token="secret" if has_leases else None) as cluster:
+def test_every_language_leads_again_after_every_fault(tmp_path):
+    with Cluster(tmp_path, token="secret", lease=SHORT_LEASE) as cluster:
         store = Store(cluster)
         candidates = [HttpCandidate(cluster, "Java", JAVA_LEADER, [store])]
         candidates += [RustCandidate(cluster, store), PythonCandidate(cluster, "leader", [store])]
-        contest = Contest([store], candidates, has_leases)
+        contest = Contest([store], candidates)
         faults = {candidate: itertools.cycle(candidate.faults) for candidate in candidates}
         terms = Counter()
         # Candidates lead in turn, so about 7 rounds of 3 terms suffice.
@@ -75,17 +72,17 @@ def test_client_that_ignores_its_deadline_fails_the_check(tmp_path):
         assert safeguard in source
         source = source.replace(safeguard, "")
     faulty.write_text(source)
-    with Cluster(tmp_path, has_leases=True) as cluster:
+    with Cluster(tmp_path, lease=SHORT_LEASE) as cluster:
         store = Store(cluster)
         candidates = [HttpCandidate(cluster, "Java", ["java", faulty], [store]) for _ in range(2)]
-        contest = Contest([store], candidates, has_leases=True)
+        contest = Contest([store], candidates)
         [leader] = contest.wait_for_holders("a leader")
         with pytest.raises(AssertionError, match="overlap: .* by Java"):
             contest.inject(leader, "pause peer", [leader])
 
 
 def test_example_prints_why_the_peer_rejects_it(tmp_path):
-    with Cluster(tmp_path, has_leases=False, token="secret") as cluster:
+    with Cluster(tmp_path, token="secret") as cluster:
         url = f"http://127.0.0.1:{cluster.start_peer()[1]}"
         client = cluster.start("client", *JAVA_LEADER, url, Store(cluster).address, PEER_TOKEN="wrong")
         client.wait_for_output('"detail":"[^"]*token')

@@ -11,7 +11,7 @@ from processes import ROOT, wait_until
 def test_curl_commands_do_what_the_page_says(tmp_path):
     page = (ROOT / "docs/integrate/any-language.md").read_text()
     commands = re.findall(r"```sh\n(curl .*?)\n```", page, re.DOTALL)
-    with Cluster(tmp_path, has_leases=False) as cluster:
+    with Cluster(tmp_path) as cluster:
         url = f"http://127.0.0.1:{cluster.start_peer()[1]}"
         commands = [command.replace("localhost:8080", url) + " --noproxy '*' --fail-with-body" for command in commands]
         campaign, renew, end, find_leader, join, release, find_owner, register, report, find, deregister = commands

@@ -13,7 +13,7 @@ from collections import Counter
 
 import packages
 import pytest
-from cluster import Cluster, HttpCandidate, PythonCandidate
+from cluster import SHORT_LEASE, Cluster, HttpCandidate, PythonCandidate
 from processes import ROOT, run, wait_until
 from programs import HOST, request, wait_for
 from store import Store
@@ -21,7 +21,7 @@ from stub_peer import StubPeer
 from test_faults import Contest
 
 every_language = pytest.mark.parametrize("language", packages.LANGUAGES)
-every_set_up = pytest.mark.parametrize(("has_leases", "uses_socket"), [(True, True), (True, False), (False, False)])
+every_set_up = pytest.mark.parametrize("uses_socket", [True, False])
 
 IDLE_SHARDS = """
 import { subscribe } from 'node:diagnostics_channel';
@@ -64,7 +64,7 @@ def control(process, name):
 def start_pair(cluster, language, command, stores):
     """Returns a contest of two candidates, each at the socket of a peer of its own."""
     candidates = [HttpCandidate(cluster, language, command, stores, uses_socket=True) for _ in range(2)]
-    return Contest(stores, candidates, has_leases=True)
+    return Contest(stores, candidates)
 
 
 def wait_for_balance(contest):
@@ -77,14 +77,14 @@ def history(cluster):
 
 
 @every_set_up
-def test_each_package_leads_again_after_every_fault(tmp_path, installed, has_leases, uses_socket):
-    with Cluster(tmp_path, has_leases, token="secret") as cluster:
+def test_each_package_leads_again_after_every_fault(tmp_path, installed, uses_socket):
+    with Cluster(tmp_path, token="secret", lease=SHORT_LEASE) as cluster:
         store = Store(cluster)
         candidates = [
             HttpCandidate(cluster, name, [*it["worker"], "leader"], [store], uses_socket)
             for name, it in installed.items()
         ]
-        contest = Contest([store], candidates, has_leases)
+        contest = Contest([store], candidates)
         faults = {candidate: itertools.cycle(candidate.faults) for candidate in candidates}
         terms = Counter()
         # Each fault makes the other candidate lead.
@@ -96,14 +96,14 @@ def test_each_package_leads_again_after_every_fault(tmp_path, installed, has_lea
 
 
 @every_set_up
-def test_shards_move_and_return_after_every_fault(tmp_path, installed, has_leases, uses_socket):
-    with Cluster(tmp_path, has_leases, token="secret") as cluster:
+def test_shards_move_and_return_after_every_fault(tmp_path, installed, uses_socket):
+    with Cluster(tmp_path, token="secret", lease=SHORT_LEASE) as cluster:
         stores = [Store(cluster) for _ in range(6)]
         workers = [
             HttpCandidate(cluster, name, [*it["worker"], "shards"], stores, uses_socket)
             for name, it in installed.items()
         ]
-        contest = Contest(stores, [*workers, PythonCandidate(cluster, "shards", stores)], has_leases)
+        contest = Contest(stores, [*workers, PythonCandidate(cluster, "shards", stores)])
         for victim in contest.candidates:
             for fault in victim.faults:
                 contest.inject(victim, fault, wait_for_balance(contest))
@@ -112,7 +112,7 @@ def test_shards_move_and_return_after_every_fault(tmp_path, installed, has_lease
 
 @every_language
 def test_work_stops_without_a_quorum_and_resumes(tmp_path, language, worker):
-    with Cluster(tmp_path, has_leases=True) as cluster:
+    with Cluster(tmp_path, lease=SHORT_LEASE) as cluster:
         contest = start_pair(cluster, language, [*worker, "leader"], [Store(cluster)])
         [leader] = contest.wait_for_holders("a leader")
         token = contest.stores[0].writes[-1].token
@@ -128,7 +128,7 @@ def test_work_stops_without_a_quorum_and_resumes(tmp_path, language, worker):
 @every_language
 @pytest.mark.parametrize("cause", ["drain", "stop"])
 def test_hung_function_keeps_its_work_until_it_returns(tmp_path, language, worker, cause):
-    with Cluster(tmp_path, has_leases=True) as cluster:
+    with Cluster(tmp_path, lease=SHORT_LEASE) as cluster:
         contest = start_pair(cluster, language, [*worker, "leader"], [Store(cluster)])
         [leader] = contest.wait_for_holders("a leader")
         [other] = set(contest.candidates) - {leader}
@@ -149,7 +149,7 @@ def test_hung_function_keeps_its_work_until_it_returns(tmp_path, language, worke
 
 @every_language
 def test_stopping_worker_hands_over_when_its_hung_shard_returns(tmp_path, language, worker):
-    with Cluster(tmp_path, has_leases=True) as cluster:
+    with Cluster(tmp_path, lease=SHORT_LEASE) as cluster:
         contest = start_pair(cluster, language, [*worker, "shards"], [Store(cluster) for _ in range(4)])
         victim, other = contest.candidates
         wait_for_balance(contest)
@@ -165,7 +165,7 @@ def test_stopping_worker_hands_over_when_its_hung_shard_returns(tmp_path, langua
 
 @every_language
 def test_check_reports_a_loss_after_a_release(tmp_path, language, worker):
-    with Cluster(tmp_path, has_leases=True) as cluster:
+    with Cluster(tmp_path, lease=SHORT_LEASE) as cluster:
         contest = start_pair(cluster, language, [*worker, "leader"], [Store(cluster)])
         [leader] = contest.wait_for_holders("a leader")
         hang = control(leader.process, "hang")
@@ -180,7 +180,7 @@ def test_check_reports_a_loss_after_a_release(tmp_path, language, worker):
 
 @every_language
 def test_hung_function_cannot_act_after_its_deadline(tmp_path, language, worker):
-    with Cluster(tmp_path, has_leases=True) as cluster:
+    with Cluster(tmp_path, lease=SHORT_LEASE) as cluster:
         contest = start_pair(cluster, language, [*worker, "leader"], [Store(cluster)])
         [leader] = contest.wait_for_holders("a leader")
         hang = control(leader.process, "hang")
@@ -196,7 +196,7 @@ def test_hung_function_cannot_act_after_its_deadline(tmp_path, language, worker)
 @every_language
 @pytest.mark.parametrize("failure", ["fail", "panic"])
 def test_failure_moves_only_its_own_shard(tmp_path, language, worker, failure):
-    with Cluster(tmp_path, has_leases=True) as cluster:
+    with Cluster(tmp_path, lease=SHORT_LEASE) as cluster:
         contest = start_pair(cluster, language, [*worker, "shards"], [Store(cluster) for _ in range(4)])
         owners = wait_for_balance(contest)
         victim = owners[0]
@@ -211,7 +211,7 @@ def test_failure_moves_only_its_own_shard(tmp_path, language, worker, failure):
 
 @every_language
 def test_peer_names_a_shard_that_keeps_failing(tmp_path, worker):
-    with Cluster(tmp_path, has_leases=False) as cluster:
+    with Cluster(tmp_path) as cluster:
         peer, _ = cluster.start_peer("--socket", "peer.sock")
         control(cluster.start("client", *worker, "shards", "peer.sock", Store(cluster).address), "fail-0")
         peer.wait_for_output("SHARD_FAILING")
@@ -224,7 +224,7 @@ def test_two_node_workers_balance_1024_shards(tmp_path, installed):
     def shards(process, verb):
         return set(re.findall(rf"^{verb} (\d+)\n", process.output(), re.MULTILINE))
 
-    with Cluster(tmp_path, has_leases=False) as cluster:
+    with Cluster(tmp_path) as cluster:
         first = HttpCandidate(cluster, "Node", ["node", script], [], uses_socket=True).process
         wait_until("all shards", lambda: len(shards(first, "started")) == 1024)
         second = HttpCandidate(cluster, "Node", ["node", script], [], uses_socket=True).process
@@ -236,7 +236,7 @@ def test_two_node_workers_balance_1024_shards(tmp_path, installed):
 
 @every_language
 def test_failed_leader_hands_over(tmp_path, language, worker):
-    with Cluster(tmp_path, has_leases=True) as cluster:
+    with Cluster(tmp_path, lease=SHORT_LEASE) as cluster:
         contest = start_pair(cluster, language, [*worker, "leader"], [Store(cluster)])
         [leader] = contest.wait_for_holders("a leader")
         control(leader.process, "panic-0")
@@ -247,7 +247,7 @@ def test_failed_leader_hands_over(tmp_path, language, worker):
 
 @every_language
 def test_function_that_returns_runs_again_with_a_new_token(tmp_path, worker):
-    with Cluster(tmp_path, has_leases=True) as cluster:
+    with Cluster(tmp_path, lease=SHORT_LEASE) as cluster:
         cluster.start_peer("--socket", "peer.sock")
         client = cluster.start("client", *worker, "leader", "peer.sock", Store(cluster).address)
         client.wait_for_output("^started")
@@ -262,7 +262,7 @@ def test_function_that_returns_runs_again_with_a_new_token(tmp_path, worker):
 @every_language
 @pytest.mark.parametrize("kind", ["leader", "shards"])
 def test_readme_program_hands_over_at_once_after_a_crash(tmp_path, installed, language, kind):
-    with Cluster(tmp_path, has_leases=True, token="secret", lease="60s") as cluster:
+    with Cluster(tmp_path, token="secret", lease="60s") as cluster:
         command, socket = installed[language][kind], str(tmp_path / "peer.sock")
         first = cluster.start("client", *command, COTERIE_SOCKET=socket)
         first.wait_for_output(r"retrying.*peer\.sock")
@@ -285,7 +285,7 @@ def test_readme_programs_are_short(language, kind, start):
 
 @every_language
 def test_instance_outlasts_a_restart_of_the_peer(tmp_path, worker):
-    with Cluster(tmp_path, has_leases=True) as cluster:
+    with Cluster(tmp_path, lease=SHORT_LEASE) as cluster:
         peer, port = cluster.start_peer("--socket", "peer.sock")
         watcher = cluster.start("watcher", *worker, "watch", "peer.sock")
 
@@ -315,7 +315,7 @@ def test_instance_outlasts_a_restart_of_the_peer(tmp_path, worker):
 
 @every_language
 def test_instance_is_available_although_the_peer_cannot_save_it(tmp_path, worker):
-    with Cluster(tmp_path, has_leases=False) as cluster:
+    with Cluster(tmp_path) as cluster:
         cluster.start_peer("--socket", "peer.sock")
         [state] = tmp_path.glob("data/peer_*")
         (state / "registrations.json").mkdir()
@@ -327,7 +327,7 @@ def test_instance_is_available_although_the_peer_cannot_save_it(tmp_path, worker
 
 @every_language
 def test_lookups_name_the_holder(tmp_path, worker):
-    with Cluster(tmp_path, has_leases=False) as cluster:
+    with Cluster(tmp_path) as cluster:
         _, port = cluster.start_peer("--socket", "peer.sock", "--tag", "name=web-1")
         stores = [Store(cluster).address for _ in range(2)]
 
@@ -344,7 +344,7 @@ def test_lookups_name_the_holder(tmp_path, worker):
 @every_language
 @pytest.mark.parametrize("kind", ["leader", "register"])
 def test_wrong_token_is_an_error(tmp_path, worker, kind):
-    with Cluster(tmp_path, has_leases=False, token="secret") as cluster:
+    with Cluster(tmp_path, token="secret") as cluster:
         url = f"http://{HOST}:{cluster.start_peer()[1]}"
         client = cluster.start("client", *worker, kind, url, "10.0.0.7", PEER_TOKEN="wrong")
         client.wait_for_output("the peer answered 403: .*token")
@@ -367,7 +367,7 @@ def test_https_needs_a_trusted_certificate(tmp_path, worker):
         *subject,
         cwd=tmp_path,
     )
-    with Cluster(tmp_path, has_leases=False, token="secret") as cluster:
+    with Cluster(tmp_path, token="secret") as cluster:
         port = cluster.start_peer("--http-cert", "tls.crt", "--http-key", "tls.key")[1]
         command = (*worker, "leader", f"https://{HOST}:{port}/", Store(cluster).address)
         cluster.start("client", *command, PEER_TOKEN="secret").wait_for_output("retrying.*certificate")
@@ -377,7 +377,7 @@ def test_https_needs_a_trusted_certificate(tmp_path, worker):
 
 @every_language
 def test_no_work_starts_without_a_valid_renewal(tmp_path, worker):
-    with Cluster(tmp_path, has_leases=False) as cluster, StubPeer(valid_ms=0) as peer:
+    with Cluster(tmp_path) as cluster, StubPeer(valid_ms=0) as peer:
         client = cluster.start("client", *worker, "shards", peer.url, Store(cluster).address)
         client.wait_for_output("retrying.*deadline has passed")
         assert "started" not in client.output()
@@ -385,7 +385,7 @@ def test_no_work_starts_without_a_valid_renewal(tmp_path, worker):
 
 def test_node_notices_a_suspended_host(tmp_path, installed):
     # The monotonic clock cannot end this renewal within the test. deadline_test.go has the case for Go.
-    with Cluster(tmp_path, has_leases=False) as cluster, StubPeer(valid_ms=1_800_000) as peer:
+    with Cluster(tmp_path) as cluster, StubPeer(valid_ms=1_800_000) as peer:
         client = cluster.start("client", *installed["Node"]["worker"], "shards", peer.url, Store(cluster).address)
         control(client, "hang")
         client.wait_for_output("^hanging")

@@ -62,7 +62,8 @@ class Member:
     def is_active(self) -> bool:
         """Returns whether this member holds a lease, during which the cluster does not remove it.
 
-        The call compares a deadline with the clock. It is always false if the seeds grant no leases.
+        The call compares a deadline with the clock. Without `leases=True` or a campaign, the first call asks for
+        the lease and returns false.
         """
         return self._native.lease_left() is not None
 
@@ -201,7 +202,7 @@ class Leadership(_Work):
         super().__init__(member, native)
 
     def is_leader(self) -> bool:
-        """Returns whether this member still leads. With leases, it is never true on two members at once."""
+        """Returns whether this member still leads. It is never true on two members at once."""
         return self._native.is_held()
 
     def fail(self) -> None:
@@ -275,7 +276,7 @@ class Shard(_Work):
     def is_owner(self) -> bool:
         """Returns whether this member still owns the shard. A false result is final.
 
-        With leases, the call compares the lease with the clock, and is never true for one shard on two members at once.
+        The call compares the lease with the clock, and is never true for one shard on two members at once.
         It is not a fence, because the process may pause right after the check. Use the token.
         """
         return self._native.is_held()

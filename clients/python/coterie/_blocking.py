@@ -8,7 +8,7 @@ from typing import Any, Literal, TypeVar, overload
 from . import _base, _exit, _native
 from ._base import COMMIT_TIMEOUT
 from ._catalog import Catalog, Health, ServiceInstance
-from ._options import HAND_OVER_TIMEOUT, ChangeSource, Network, Options, Seeds, SocketPath, Token
+from ._options import HAND_OVER_TIMEOUT, LEASE_MAX, ChangeSource, Network, Options, Seeds, SocketPath, Token
 from ._shards import ShardOwners, Shards
 from ._values import Content, Leader, Message, Missed, ShardEvent
 from ._view import Change
@@ -26,9 +26,10 @@ def join(
     timeout: float | None = None,
     tags: Mapping[str, str] | None = None,
     leases: bool = False,
+    lease: float | None = None,
     fast_detection: bool = False,
     hand_over_timeout: float = HAND_OVER_TIMEOUT,
-    pause_tolerance: float = 0,
+    pause_tolerance: float | None = None,
     accept_changes_from: ChangeSource | None = None,
     witness: SocketPath | None = None,
     network: Network = "default",
@@ -43,10 +44,11 @@ def join(
             is a `Path`, the default is the file `join.token` beside it.
         timeout: The time limit in seconds. Without it, the call retries until the seeds are available.
         tags: The member's first tags.
-        leases: Has no effect. The member holds a lease whenever the seeds grant one.
+        leases: Whether the member asks for a lease as it joins. Otherwise its first campaign, candidacy or `is_active` asks.
+        lease: Like `leases`, but for a lease of at most these seconds, from 0.2 to 60. A dead host's work moves after that time.
         fast_detection: Has no effect. The cluster always detects the member's failure as fast as that of a peer.
         hand_over_timeout: The seconds that a leave waits for the release of the member's shards.
-        pause_tolerance: The seconds, up to 60, for which the member may be silent if the seeds grant no leases.
+        pause_tolerance: The seconds, up to 60, for which the member may be silent. By default the seeds decide.
         accept_changes_from: The hosts from which the member accepts `coterie drain`. The default is "anywhere" in a
             secure cluster, and otherwise "host".
         witness: The `--socket` of the host's peer. It declares that the member's work ends with this process, so the
@@ -67,6 +69,7 @@ def join(
         timeout=timeout,
         tags=tags,
         hand_over_timeout=hand_over_timeout,
+        lease=LEASE_MAX if leases and lease is None else lease,
         pause_tolerance=pause_tolerance,
         accept_changes_from=accept_changes_from,
         witness=witness,
@@ -249,7 +252,7 @@ class ShardGroup(_base.ShardGroup):
     def join(self, timeout: float | None = None) -> Candidacy:
         """Makes this member a candidate, and waits for the commit. Each call starts a separate candidacy.
 
-        The call also waits while the member drains, or lacks a lease that the seeds require. A timeout raises
+        The call also waits while the member drains, or lacks a lease. A timeout raises
         `DeadlineError` and withdraws, as Ctrl-C does.
         """
         return Candidacy(self, wait(self._join(timeout)))

@@ -10,6 +10,9 @@ from typing import Literal
 
 from . import _native
 
+LEASE_MAX = 60.0
+"""The longest lease in seconds. A member that asks for it gets the length of the seeds."""
+
 HAND_OVER_TIMEOUT = 30.0
 """Seconds that a leave waits by default for the release of the member's shards."""
 
@@ -92,7 +95,8 @@ class Options:
         timeout: float | None,
         tags: Mapping[str, str] | None,
         hand_over_timeout: float,
-        pause_tolerance: float,
+        lease: float | None,
+        pause_tolerance: float | None,
         accept_changes_from: ChangeSource | None,
         witness: SocketPath | None,
         network: Network,
@@ -109,7 +113,8 @@ class Options:
         self.timeout = None if timeout is None else max(timeout, 0)
         self.tags = check_tags({} if tags is None else tags)
         self.hand_over_timeout = _seconds("hand_over_timeout", hand_over_timeout)
-        self.pause_tolerance = _seconds("pause_tolerance", pause_tolerance)
+        self.lease = None if lease is None else _seconds("lease", lease)
+        self.pause_tolerance = None if pause_tolerance is None else _seconds("pause_tolerance", pause_tolerance)
         self.accept_changes_from = None if accept_changes_from is None else str(accept_changes_from)
         self.witness = None if witness is None else _witness(witness)
         self.network = str(network)

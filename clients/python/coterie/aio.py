@@ -9,7 +9,7 @@ from . import _base, _exit, _native
 from ._base import COMMIT_TIMEOUT
 from ._catalog import Catalog, Health, ServiceInstance
 from ._loop import share_loop, wait
-from ._options import HAND_OVER_TIMEOUT, ChangeSource, Network, Options, Seeds, SocketPath, Token
+from ._options import HAND_OVER_TIMEOUT, LEASE_MAX, ChangeSource, Network, Options, Seeds, SocketPath, Token
 from ._shards import ShardOwners, Shards
 from ._values import Content, Leader, Message, Missed, ShardEvent
 from ._view import Change
@@ -45,9 +45,10 @@ async def join(
     timeout: float | None = None,
     tags: Mapping[str, str] | None = None,
     leases: bool = False,
+    lease: float | None = None,
     fast_detection: bool = False,
     hand_over_timeout: float = HAND_OVER_TIMEOUT,
-    pause_tolerance: float = 0,
+    pause_tolerance: float | None = None,
     accept_changes_from: ChangeSource | None = None,
     witness: SocketPath | None = None,
     network: Network = "default",
@@ -64,6 +65,7 @@ async def join(
         timeout=timeout,
         tags=tags,
         hand_over_timeout=hand_over_timeout,
+        lease=LEASE_MAX if leases and lease is None else lease,
         pause_tolerance=pause_tolerance,
         accept_changes_from=accept_changes_from,
         witness=witness,
@@ -269,7 +271,7 @@ class ShardGroup(_base.ShardGroup):
     async def join(self, timeout: float | None = None) -> Candidacy:
         """Makes this member a candidate, and waits for the commit. Each call starts a separate candidacy.
 
-        The call also waits while the member drains, or lacks a lease that the seeds require. A timeout raises
+        The call also waits while the member drains, or lacks a lease. A timeout raises
         `DeadlineError` and withdraws, as cancelling does.
         """
         return Candidacy(self, await wait(self._join(timeout)))

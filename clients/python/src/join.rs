@@ -29,7 +29,8 @@ pub(crate) struct Options {
     timeout: Option<f64>,
     tags: Tags,
     hand_over_timeout: f64,
-    pause_tolerance: f64,
+    lease: Option<f64>,
+    pause_tolerance: Option<f64>,
     accept_changes_from: Option<String>,
     witness: Option<PathBuf>,
     network: String,
@@ -41,8 +42,7 @@ pub(crate) struct Options {
 pub(crate) fn join(mut options: Options) -> PyResult<Operation> {
     let mut join = coterie::join(options.address)
         .network(network(&options.network)?)
-        .hand_over_timeout(duration(options.hand_over_timeout))
-        .pause_tolerance(duration(options.pause_tolerance));
+        .hand_over_timeout(duration(options.hand_over_timeout));
     let text = options.seed_list.as_deref().map_or_else(|| Some(options.seeds.join("\n")), seed_list::peek);
     let shorter = text.as_deref().and_then(seed_list::without_extra_columns);
     if let Some(list) = shorter.as_ref().or(text.as_ref()) {
@@ -78,6 +78,12 @@ pub(crate) fn join(mut options: Options) -> PyResult<Operation> {
     }
     if let Some(source) = options.accept_changes_from {
         join = join.accept_changes_from(change_source(&source)?);
+    }
+    if let Some(seconds) = options.lease {
+        join = join.lease(duration(seconds));
+    }
+    if let Some(seconds) = options.pause_tolerance {
+        join = join.pause_tolerance(duration(seconds));
     }
     if let Some(socket) = options.witness {
         join = join.witness(socket);

@@ -13,6 +13,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[3]
 PROGRAM = os.path.abspath(os.environ.get("COTERIE_TESTED_PROGRAM") or ROOT / "target/debug/coterie")
 DEADLINE = 30.0
+# .ci/full also tests with the nodes of the last release, whose seeds grant leases only with `--lease`.
+IS_LAST_RELEASE = PROGRAM == os.environ.get("COTERIE_PROGRAM_64252871")
 
 
 class Nodes:
@@ -65,6 +67,8 @@ class Nodes:
 
     def run(self, role, port, *options):
         shared = ("--config", str(self.config), "--log-file", os.devnull)
+        if IS_LAST_RELEASE and role == "seed" and "--lease" not in options:
+            shared += ("--lease", "5s")
         return self.start([PROGRAM, role, "127.0.0.1", str(port), *shared, *options])
 
     def peer(self, *options):

@@ -154,10 +154,19 @@ class ArgumentTest(ClusterTest):
                 call()
         member.set_tags({"k": "v" * 16381})
 
-    def test_member_is_never_active_without_leases(self):
-        # These arguments have no effect, but programs pass them.
-        member = self.join(leases=True, fast_detection=True)
-        self.assertEqual((member.is_active(), member.active_until(), member.inactive()), (False, None, True))
+    def test_member_asks_for_a_lease_at_its_join_or_by_its_first_check(self):
+        # `fast_detection` has no effect, but programs pass it.
+        for options in ({}, {"leases": True, "fast_detection": True}):
+            with self.subTest(options):
+                wait_until(self.join(**options).is_active, "the lease")
+
+    def test_member_chooses_a_shorter_lease(self):
+        member = self.join(lease=3)
+        wait_until(member.is_active, "the lease")
+        self.assertLess(member.active_until(), time.monotonic() + 3)
+        for value in (0.1, 61, "3s", True):
+            with self.subTest(value), self.assertRaisesRegex(ValueError, "lease"):
+                self.join(lease=value)
 
     def test_campaigns_are_limited(self):
         async def exceed():

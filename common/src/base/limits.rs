@@ -48,17 +48,17 @@ pub const SEEDS_MAX: usize = 64;
 /// The allowed lease durations.
 ///
 /// The minimum is four times the shortest ping interval. The maximum is an estimate: a seed that has just started does
-/// not vote for a silent member's death for one lease.
+/// not vote for a holder's death for one lease.
 pub const LEASE_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(200)..=Duration::from_secs(60);
 
 /// The number of pings that a member sends per lease. The lease survives the loss of all but one.
 pub const PINGS_PER_LEASE: u32 = 4;
 
-/// The number of leases for which a member must have had none, before the seeds end its campaigns.
-pub const LEASES_UNTIL_LAPSE: u32 = 3;
+/// The lease of a cluster whose seeds have never had `--lease`. It covers the pause of a virtual machine that migrates.
+pub const LEASE_DEFAULT: Duration = Duration::from_secs(10);
 
-/// How long the health check of a seed that has just started waits for the seed to grant a lease to every member. It
+/// How long the health check of a seed that has just started waits for the seed to grant a lease to every holder. It
 /// exceeds a member's longest redial delay plus one ping interval.
 pub const STARTUP_WAIT_MAX: Duration = Duration::from_secs(5);
 

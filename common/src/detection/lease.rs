@@ -15,6 +15,9 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// The time in which a near member that resumes reconnects, is probed and gets its next grants.
 const RETURN_TIME: Duration = Duration::from_millis(500);
 
+/// The round trips that a renewal takes if TCP must repeat a packet: two until it notices the loss, and one for the repeat.
+const ROUND_TRIPS_PER_RENEWAL: u32 = 3;
+
 /// Returns for how long a member is active after the ping for which it was granted `lease`.
 pub fn usable_part(lease: Duration) -> Duration {
     lease * (100 - CLOCK_DRIFT_PERCENT.get()) / 100
@@ -22,12 +25,20 @@ pub fn usable_part(lease: Duration) -> Duration {
 
 /// Returns the longest pause through which a member stays active. The pause may begin just before a ping is due.
 pub fn covered_pause(lease: Duration) -> Duration {
-    usable_part(lease).saturating_sub(PING_INTERVAL.min(lease / PINGS_PER_LEASE) + RETURN_TIME)
+    renewal_time(lease).saturating_sub(RETURN_TIME)
 }
 
-/// Returns the shortest lease in whole seconds that covers `pause`, or `None` if no allowed lease does.
-pub fn lease_for(pause: Duration) -> Option<Duration> {
-    (1..=LEASE_RANGE.end().as_secs()).map(Duration::from_secs).find(|lease| covered_pause(*lease) >= pause)
+/// Returns the time within which the answer to a ping must arrive, so that the member stays active.
+fn renewal_time(lease: Duration) -> Duration {
+    usable_part(lease).saturating_sub(PING_INTERVAL.min(lease / PINGS_PER_LEASE))
+}
+
+/// Returns the shortest lease, in steps of 100 ms, that survives a lost packet at this `round_trip`.
+pub fn lease_for_round_trip(round_trip: Duration) -> Duration {
+    let (shortest, longest) = LEASE_RANGE.into_inner();
+    let leases = std::iter::successors(Some(shortest), |lease| Some(*lease + Duration::from_millis(100)));
+    let fits = |lease: &Duration| renewal_time(*lease) >= round_trip * ROUND_TRIPS_PER_RENEWAL;
+    leases.take_while(|lease| *lease < longest).find(fits).unwrap_or(longest)
 }
 
 #[cfg(test)]
@@ -35,15 +46,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn margins_match_the_shared_cases() {
-        let cases: serde_json::Value =
-            serde_json::from_str(include_str!("../../tests/lease_margins.json")).unwrap();
-        let time = |value: &serde_json::Value| value.as_u64().map(Duration::from_millis);
-        for case in cases["covered_pause_ms"].as_array().unwrap() {
-            assert_eq!(time(&case["lease"]).map(covered_pause), time(&case["pause"]), "{case}");
-        }
-        for case in cases["needed_lease_ms"].as_array().unwrap() {
-            assert_eq!(lease_for(time(&case["pause"]).unwrap()), time(&case["lease"]), "{case}");
-        }
+    fn lease_fits_three_round_trips() {
+        let fitting = |millis| lease_for_round_trip(Duration::from_millis(millis)).as_millis();
+        assert_eq!(
+            [0, 46, 47, 233, 234, 400, 60_000].map(fitting),
+            [200, 200, 300, 1_000, 1_100, 1_800, 60_000]
+        );
+    }
+
+    #[test]
+    fn covered_pause_leaves_time_for_drift_a_ping_and_the_return() {
+        let covered = |millis| covered_pause(Duration::from_millis(millis)).as_millis();
+        assert_eq!(
+            [500, 2_000, 4_000, 10_000, 30_000, 60_000].map(covered),
+            [0, 900, 2_300, 8_000, 27_000, 55_500]
+        );
     }
 }

@@ -67,7 +67,8 @@ pub enum Record {
     InstanceChanges(InstanceChanges),
     /// The member's candidacies, if the work of one has failed.
     FailingShardGroups(Box<FailingCandidacies>),
-    /// The milliseconds for which the member may be silent before the seeds remove it. Zero means no tolerance.
+    /// The milliseconds for which the member may be silent before the seeds remove it. Zero means no tolerance. Below
+    /// cluster version 9, the seeds do not store a zero.
     PauseTolerance(u32),
 }
 
@@ -164,7 +165,7 @@ pub struct TopicUpdate {
     pub previous: Option<Epoch>,
     /// The index of the log entry that last changed the topic. All nodes with the same epoch have the same state.
     pub epoch: Epoch,
-    /// Whether the seed runs with leases. A member then acts on what the topic grants it only while it holds one.
+    /// Whether the seed offers leases. Only a member of 0.5.0 reads it, and acts without a lease if it is false.
     pub needs_lease: bool,
     /// The changes.
     pub changes: TopicChanges,

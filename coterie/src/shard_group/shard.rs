@@ -16,7 +16,7 @@ use crate::member::LocalMember;
 /// candidate owns it meanwhile. Slower work counts as failing only if you call [`fail`](Self::fail), or a
 /// panic drops the shard.
 ///
-/// With leases, no other owner starts before a deadline from [`LocalMember::active_until`] unless you drop the shard. That
+/// No other owner starts before a deadline from [`LocalMember::active_until`] unless you drop the shard. That
 /// holds even if the shard is lost earlier. The handle keeps the member running, as a clone of the [`LocalMember`] does.
 #[derive(Debug)]
 #[must_use = "dropping a `Shard` releases it"]
@@ -51,7 +51,7 @@ impl Shard {
 
     /// Returns whether this member still owns the shard. Once the result is `false`, it stays `false`.
     ///
-    /// If every seed grants leases, the call compares the lease with the clock, and is never `true` for one shard on two
+    /// The call compares the lease with the clock, and is never `true` for one shard on two
     /// members at once. It is not a fence: the process may pause right after the check. Use the [`token`](Self::token).
     pub fn is_owner(&self) -> bool {
         !matches!(self.handle.state(), ShardState::Lost(_))
@@ -73,7 +73,7 @@ impl Shard {
 
     /// Waits without a time limit until the shard is lost, and returns the reason. A request to release it is no loss.
     ///
-    /// In a paused or overloaded process it can complete after the next owner has started, even with leases.
+    /// In a paused or overloaded process it can complete after the next owner has started.
     ///
     /// # Cancellation
     ///

@@ -80,7 +80,7 @@ struct Held {
 impl LocalMember {
     /// Returns a stream of the shards that this member gains and loses. It starts with those that the member owns now.
     ///
-    /// Each shard has one owner per epoch. The old and the new owner can overlap in time, even with leases, so the
+    /// Each shard has one owner per epoch. The old and the new owner can overlap in time, so the
     /// resource must reject a token that is lower than the highest that it has seen for the shard.
     ///
     /// The stream does not keep the member running. Dropping it does not give up the shards: to do that, leave or

@@ -225,14 +225,14 @@ async fn fenced_store_rejects_former_leader() {
     let second = cluster.run("leader", &[&address]);
     second.wait_for_output(" joined the cluster");
     first.signal(Signal::STOP);
-    // The second process leads once the first is declared dead. Whether the first writes again before it learns of its
-    // removal depends on timing, so the test sends the stale write itself.
+    // The second process leads once the first one's lease has ended. Whether the first writes again before it notices
+    // that depends on timing, so the test sends the stale write itself.
     let token = |leader: &Example| leader.wait_for_output("leading with token ").parse::<u64>().unwrap();
     let kept = token(&second);
     second.wait_for_output(&format!("stored with token {kept}: "));
     assert!(send_lines(&address, &format!("{stale} too late\n")).starts_with("rejected: token "));
     first.signal(Signal::CONT);
-    assert_eq!(first.wait_for_output("lost the leadership: "), "removed");
+    assert_eq!(first.wait_for_output("lost the leadership: "), "lease_lapsed");
     // The former leader campaigns again, and takes over when its successor is killed.
     drop(second);
     assert!(token(&first) > kept);

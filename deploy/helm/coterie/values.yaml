@@ -36,7 +36,7 @@ insecure: false
 
 # Variables of docs/reference/cli.md. They also apply to commands run by `kubectl exec`. An empty value unsets one.
 env:
-  # A lease keeps two members from leading at once. A dead pod's work moves after this time.
+  # The longest lease. A dead pod's work moves after this time, and a pod may pause for almost as long.
   COTERIE_LEASE: 10s
 
 # The claims remain after `helm uninstall`. Kubernetes does not allow a later change of these values.

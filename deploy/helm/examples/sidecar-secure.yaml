@@ -62,8 +62,6 @@ spec:
             # Answer DNS queries such as web.service.coterie on 127.0.0.1.
             - {name: COTERIE_DNS, value: "8600"}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
-            # This has an effect only if the seeds grant no leases.
-            - {name: COTERIE_PAUSE_TOLERANCE, value: 6s}
             - {name: COTERIE_LOG_FILE, value: none}
           ports:
             - {name: peer, containerPort: 6001}

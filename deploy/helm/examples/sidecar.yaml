@@ -58,7 +58,6 @@ spec:
             - {name: COTERIE_STATE_DIR, value: /var/lib/coterie-peer/state}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
             - {name: COTERIE_MESSAGES, value: "0"}
-            - {name: COTERIE_PAUSE_TOLERANCE, value: 6s}
             - {name: COTERIE_LOG_FILE, value: none}
             - {name: COTERIE_LOG_EVENTS, value: membership}
           ports:

@@ -54,7 +54,6 @@ spec:
             - {name: COTERIE_SOCKET, value: /run/coterie/peer.sock}
             - {name: COTERIE_STATE_DIR, value: /var/lib/coterie-peer/state}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
-            - {name: COTERIE_PAUSE_TOLERANCE, value: 6s}
             - {name: COTERIE_LOG_FILE, value: none}
           ports:
             - {name: peer, containerPort: 6001}
@@ -135,7 +134,6 @@ spec:
             - {name: COTERIE_SOCKET, value: /run/coterie/peer.sock}
             - {name: COTERIE_STATE_DIR, value: /var/lib/coterie-peer/state}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
-            - {name: COTERIE_PAUSE_TOLERANCE, value: 6s}
             - {name: COTERIE_LOG_FILE, value: none}
           ports:
             - {name: peer, containerPort: 6001}

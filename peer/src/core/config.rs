@@ -49,8 +49,11 @@ pub struct Config {
     pub join_timeout: Option<Duration>,
     /// How long a leave waits for the application to release its shards. The peer then exits without leaving.
     pub hand_over_timeout: Duration,
-    /// How long this member may be silent before the seeds remove it. Zero means no tolerance.
-    pub pause_tolerance: Duration,
+    /// How long this member may be silent before the seeds remove it. `None` selects the seeds' default.
+    pub pause_tolerance: Option<Duration>,
+    /// The longest lease that this member wants from its join on. With `None`, it asks for the seeds' length when it first
+    /// needs a lease.
+    pub lease: Option<Duration>,
     /// The join token for a secure cluster.
     pub token: Option<Token>,
     /// The file that `token` came from. The peer has its shell read the file again for a renewed token.
@@ -87,7 +90,8 @@ impl Default for Config {
             patience: Timeouts::default(),
             join_timeout: None,
             hand_over_timeout: RELEASE_WARNING_AFTER,
-            pause_tolerance: Duration::ZERO,
+            pause_tolerance: None,
+            lease: None,
             token: None,
             token_file: None,
             signs: false,

@@ -40,8 +40,6 @@ pub enum CampaignState {
         member: MemberId,
         /// The fencing token.
         token: u64,
-        /// Whether the leadership holds only while `member` has a lease.
-        needs_lease: bool,
     },
     /// The campaign has ended. After a resignation, this state means that the seeds have ended it too.
     Lost(LossReason),
@@ -94,8 +92,6 @@ pub enum CandidacyEvent {
     Granted {
         /// The ID under which this peer owns them.
         member: MemberId,
-        /// Whether the ownership holds only while `member` has a lease.
-        needs_lease: bool,
         /// The shards, each with its fencing token.
         shards: Vec<(u32, u64)>,
     },
@@ -330,6 +326,8 @@ pub enum Input {
     FailCampaign(CampaignId),
     /// The work of a leader has failed. `FailCampaign` follows when no successor must wait any longer.
     LeaderFailed(CampaignId),
+    /// The application relies on a lease from now on. A campaign or a candidacy implies this.
+    RequestLease,
     /// The application has found the lease of a leading campaign expired, on a clock that includes suspend. It may not
     /// have stopped acting as the leader yet.
     LeaseExpired(CampaignId),
@@ -455,8 +453,7 @@ pub enum Effect {
     /// The seeds have another history than the view: they were restored from an older copy, or formed a new cluster.
     /// The view is empty now, and later epochs may repeat earlier ones.
     EpochsReset,
-    /// Set the period in which the peer is active, or `None` if it is inactive. Never emitted if the seeds grant no
-    /// leases.
+    /// Set the period in which the peer is active, or `None` if it is inactive.
     Active(Option<Activity>),
     /// The seeds have no capacity for the desired tags, and the peer retries in a minute. Or the token's scope does not
     /// allow them, and the peer keeps its former tags.

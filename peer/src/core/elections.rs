@@ -3,8 +3,8 @@
 //! The peer sends the complete set of its campaigns under a rising sequence number, and repeats it until a seed
 //! confirms the commit. A campaign leads once the seeds name its member ID and its number as the leader.
 //!
-//! Stale leaders do no harm. A campaign that was first stays first until this peer ends it, is removed or has long
-//! had no lease. With leases the seeds do neither of the last two while the lease lasts, and they announce the new
+//! Stale leaders do no harm. A campaign that was first stays first until this peer ends it, is removed or has no
+//! lease. The seeds do neither of the last two while the lease lasts, and they announce the new
 //! leaders before they grant another.
 //!
 //! A removal, a lapsed lease or a change of cluster *interrupts* all campaigns. One that leads is lost. One that waits
@@ -24,7 +24,7 @@ use coterie_common::history::Claims;
 use coterie_common::state::election::check_name;
 use coterie_common::state::record::Refusals;
 use coterie_common::{
-    Address, Campaign, CampaignUpdate, Epoch, EventLine, Instant, Leaders, MemberId, RejectReason, Rejection,
+    Address, Campaign, CampaignUpdate, EventLine, Instant, Leaders, MemberId, RejectReason, Rejection,
 };
 
 use crate::core::context::Context;
@@ -53,8 +53,6 @@ pub(crate) struct Elections {
     confirmed: u64,
     resend: Resend,
     leaders: Arc<Leaders>,
-    /// Whether a leader must hold a lease.
-    needs_lease: bool,
     /// The claim that names the operator, while one keeps this peer from winning elections.
     paused_by: Option<String>,
 }
@@ -94,10 +92,9 @@ impl Elections {
         &self,
         me: Address,
         own: Option<MemberId>,
-        has_lease: bool,
         is_served: impl FnOnce() -> bool,
     ) -> BTreeSet<String> {
-        if self.leaders.elections.is_empty() || ((has_lease || !self.needs_lease) && is_served()) {
+        if self.leaders.elections.is_empty() || is_served() {
             return BTreeSet::new();
         }
         let is_current = |leader: &Campaign| {
@@ -113,18 +110,8 @@ impl Elections {
         self.campaigns.is_empty() && self.confirmed == self.sequence
     }
 
-    /// Returns whether this peer has campaigns that cannot lead, because they need a lease.
-    pub(crate) fn lacks_lease(&self, has_lease: bool) -> bool {
-        // Seeds whose history has no leaders yet announce nothing, so the last announcement may be of another history.
-        self.needs_lease && self.leaders.epoch > Epoch(0) && !has_lease && !self.campaigns.is_empty()
-    }
-
-    /// Lets campaigns lead without a lease, because the last seed that required one is gone.
-    pub(crate) fn handle_leases_disabled(&mut self) {
-        // No lease will begin, and the seeds may have ended the campaigns for lack of one.
-        if std::mem::take(&mut self.needs_lease) && self.has_submitted() {
-            self.change_set();
-        }
+    pub(crate) fn has_campaigns(&self) -> bool {
+        !self.campaigns.is_empty()
     }
 
     // ---- the application ----
@@ -235,7 +222,7 @@ impl Elections {
 
     /// Records the end of the lease that the shell publishes, or that there is none.
     ///
-    /// The seeds end the campaigns of a member that has long had no lease, and do not notify it. When a lease begins,
+    /// The seeds end the campaigns of a member that has no lease, and do not notify it. When a lease begins,
     /// the submitted campaigns are therefore sent again. Those that the seeds still have keep their places.
     pub(crate) fn record_lease_end(&mut self, now: Instant, until: Option<Instant>) {
         if self.lost.record_lease(now, until) && until.is_some() && self.has_submitted() {
@@ -256,12 +243,7 @@ impl Elections {
     // ---- the seeds ----
 
     /// Adopts the leaders that a seed announced, unless newer ones are known.
-    pub(crate) fn handle_leaders(&mut self, cx: &mut Context, leaders: Arc<Leaders>, needs_lease: bool) {
-        if needs_lease {
-            self.needs_lease = true;
-        } else {
-            self.handle_leases_disabled();
-        }
+    pub(crate) fn handle_leaders(&mut self, cx: &mut Context, leaders: Arc<Leaders>) {
         if leaders.epoch > self.leaders.epoch {
             self.leaders = Arc::clone(&leaders);
             cx.emit(Effect::Leaders(leaders));
@@ -419,7 +401,7 @@ impl Elections {
     }
 
     /// Starts the leadership of each campaign of `me` that the seeds name as a leader. Ends any that they no longer
-    /// name, or that lacks a lease which it needs.
+    /// name, or that lacks a lease.
     pub(crate) fn poll_leadership(&mut self, cx: &mut Context, me: MemberId, has_lease: bool) {
         let leaders = Arc::clone(&self.leaders);
         let token_of = |campaign: &OwnCampaign| {
@@ -431,7 +413,7 @@ impl Elections {
             // The announcement has overtaken the view change that removes this member.
             return self.interrupt(cx, LossReason::Removed);
         }
-        if self.lacks_lease(has_lease) {
+        if !has_lease {
             // A campaign that is first and cannot lead would hold up the whole election.
             let mut is_first = false;
             for campaign in self.campaigns.values().filter(|campaign| token_of(campaign).is_some()) {
@@ -456,10 +438,7 @@ impl Elections {
         let Some(campaign) = self.campaigns.get_mut(&id) else { return };
         (campaign.token, campaign.elected_at) = (Some(token), Some(cx.now));
         let election = campaign.election.clone();
-        cx.emit(Effect::Campaign(
-            id,
-            CampaignState::Leading { member: me, token, needs_lease: self.needs_lease },
-        ));
+        cx.emit(Effect::Campaign(id, CampaignState::Leading { member: me, token }));
         cx.log(EventLine::new("LEADING").with("election", election).with("token", token));
     }
 

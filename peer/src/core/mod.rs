@@ -290,9 +290,8 @@ impl Peer {
 
     /// Returns the leaders, and the elections for which they wrongly name this peer.
     pub fn known_leaders(&self) -> KnownLeaders {
-        let has_lease = self.seeds.active_until().is_some();
-        let is_served = || self.membership.is_member() && self.has_seed_quorum();
-        let unknown = self.elections.ended_leaderships(self.cx.me, self.member(), has_lease, is_served);
+        let is_served = || self.membership.is_member() && self.is_ready();
+        let unknown = self.elections.ended_leaderships(self.cx.me, self.member(), is_served);
         KnownLeaders { announced: Arc::clone(self.elections.leaders()), unknown }
     }
 
@@ -402,14 +401,15 @@ impl Peer {
         self.seeds.last_quorum()
     }
 
-    /// Returns whether the seeds grant leases and this member has none.
+    /// Returns whether this member wants a lease and has none.
     pub fn lacks_lease(&self) -> bool {
         self.membership.incarnation().is_some() && self.seeds.lacks_lease()
     }
 
-    /// Returns whether this peer passes its health check: its seeds have a quorum and it lacks no lease.
+    /// Returns whether this peer passes its health check: its seeds have a quorum and it misses no lease.
     pub(crate) fn is_ready(&self) -> bool {
-        self.has_seed_quorum() && !self.lacks_lease()
+        self.has_seed_quorum()
+            && !(self.membership.incarnation().is_some() && self.seeds.misses_lease(&self.cx))
     }
 
     /// Returns whether this peer is a member and is ready, which is what it answers to a health check.

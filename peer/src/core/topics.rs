@@ -23,15 +23,8 @@ struct Subscription {
     users: usize,
     /// The newest copy so far.
     current: Option<Arc<TopicState>>,
-    /// The open sessions on which this peer has subscribed.
-    sessions: BTreeMap<SeedSlot, SessionCopy>,
-}
-
-#[derive(Clone, Debug, Default)]
-struct SessionCopy {
-    state: Option<Arc<TopicState>>,
-    /// Whether the seed runs with leases.
-    needs_lease: bool,
+    /// The open sessions on which this peer has subscribed, each with its own copy.
+    sessions: BTreeMap<SeedSlot, Option<Arc<TopicState>>>,
 }
 
 impl Topics {
@@ -52,12 +45,6 @@ impl Topics {
         self.0.get(topic)?.current.as_ref()
     }
 
-    /// Returns whether a connected seed runs with leases, or `None` if none has pushed `topic` yet.
-    pub(crate) fn needs_lease(&self, topic: &Topic) -> Option<bool> {
-        let copies = self.0.get(topic)?.sessions.values();
-        copies.filter(|copy| copy.state.is_some()).map(|copy| copy.needs_lease).max()
-    }
-
     /// Forgets what the earlier session with `seed` has sent.
     pub(crate) fn handle_session_opened(&mut self, seed: SeedSlot) {
         self.0.values_mut().for_each(|subscription| drop(subscription.sessions.remove(&seed)));
@@ -69,14 +56,13 @@ impl Topics {
             return Ok(());
         };
         let Some(copy) = sessions.get_mut(&seed) else { return Ok(()) };
-        copy.needs_lease = update.needs_lease;
-        if !TopicState::apply(&mut copy.state, update) {
+        if !TopicState::apply(copy, update) {
             return Ok(());
         }
-        match current.as_deref().zip(copy.state.as_deref()) {
+        match current.as_deref().zip(copy.as_deref()) {
             Some((known, pushed)) if contradicts(known, pushed) => return Err(known.epoch),
             Some((known, pushed)) if pushed.epoch <= known.epoch => {}
-            Some(_) | None => current.clone_from(&copy.state),
+            Some(_) | None => current.clone_from(copy),
         }
         Ok(())
     }
@@ -88,14 +74,14 @@ impl Topics {
 
     /// Returns the epoch of `topic` on the session with `seed`, or `None` before its first push.
     pub(crate) fn epoch_at(&self, seed: SeedSlot, topic: &Topic) -> Option<Epoch> {
-        Some(self.0.get(topic)?.sessions.get(&seed)?.state.as_ref()?.epoch)
+        Some(self.0.get(topic)?.sessions.get(&seed)?.as_ref()?.epoch)
     }
 
     /// Subscribes again where the copy of `seed` is behind after its answer to a read. That copy may be left from an
     /// earlier subscription, which the seed no longer updates, so it proves no rollback.
     pub(crate) fn handle_history_read(&mut self, seed: SeedSlot) {
         for Subscription { current, sessions, .. } in self.0.values_mut() {
-            let copy = sessions.get(&seed).and_then(|copy| copy.state.as_ref());
+            let copy = sessions.get(&seed).and_then(Option::as_ref);
             if copy.zip(current.as_ref()).is_some_and(|(copy, known)| copy.epoch < known.epoch) {
                 sessions.remove(&seed);
             }
@@ -133,7 +119,7 @@ impl Topics {
             for seed in seeds() {
                 subscription.sessions.entry(seed).or_insert_with(|| {
                     messages.push((seed, SessionMessage::Subscribe(topic.clone())));
-                    SessionCopy::default()
+                    None
                 });
             }
         }

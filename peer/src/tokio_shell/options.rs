@@ -12,7 +12,9 @@ use coterie_common::health::warnings::{CPU_THROTTLED, PROCESS_UNKILLABLE};
 use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::Failure;
 use coterie_common::net::cpu_watch::watch_cpu_quota;
-use coterie_common::net::options::{HostPort, NodeArgs, parse, parse_duration, parse_pause_tolerance};
+use coterie_common::net::options::{
+    HostPort, NodeArgs, parse, parse_duration, parse_lease, parse_pause_tolerance,
+};
 use coterie_common::net::own_address::{Listening, OwnAddress, warn_of_loopback};
 use coterie_common::net::process::{self, exit, stop_signal};
 use coterie_common::net::startup::Startup;
@@ -154,13 +156,21 @@ pub struct MemberArgs {
     #[arg(help_heading = "Membership")]
     join_timeout: Option<Duration>,
 
-    /// Stay a member through a pause or a network outage of this length, up to 60s [example: 6s]
+    /// Stay a member through a pause or a network outage of this length, up to 60s; by default the seeds decide, usually for 8s [example: 20s]
     ///
-    /// A silent member leaves service discovery at once, but keeps its leaderships and shards for this time. A crash is
-    /// detected as quickly as without it. It has no effect if the seeds grant leases.
+    /// A silent member leaves service discovery at once, and loses its leaderships and shards when its lease ends. A crash is
+    /// detected as quickly as without a tolerance.
     #[arg(long, value_name = "TIME", env = "COTERIE_PAUSE_TOLERANCE", value_parser = parse_pause_tolerance)]
     #[arg(help_heading = "Membership")]
     pause_tolerance: Option<Duration>,
+
+    /// Hold a lease of this length from the join on, from 200ms up to the seeds' --lease [example: 1s]
+    ///
+    /// If this host dies, its leaderships and shards move after this time. They also move if it pauses for almost as long.
+    /// By default, the first campaign or candidacy asks for a lease of the seeds' length.
+    #[arg(long, value_name = "TIME", env = "COTERIE_LEASE", value_parser = parse_lease)]
+    #[arg(help_heading = "Membership")]
+    lease: Option<Duration>,
 }
 
 /// How long a peer that has stopped waits for the disk to take its view.
@@ -428,7 +438,8 @@ impl MemberArgs {
                 ping_misses: node.ping_misses.unwrap_or_else(|| node.network.ping_misses()),
                 patience: node.timeouts(),
                 join_timeout: self.join_timeout,
-                pause_tolerance: self.pause_tolerance.unwrap_or_default(),
+                pause_tolerance: self.pause_tolerance,
+                lease: self.lease,
                 token,
                 token_file,
                 ..Config::default()

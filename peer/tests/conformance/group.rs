@@ -52,7 +52,7 @@ impl Group {
         self.declined = shards;
     }
 
-    pub(super) fn push(&self, needs_lease: bool) -> SessionMessage {
+    pub(super) fn push(&self) -> SessionMessage {
         let owned = self.owners.iter().map(|(&shard, &(owner, token))| {
             (owner, vec![Grant { shard, token, is_release_requested: false }])
         });
@@ -60,7 +60,7 @@ impl Group {
             topic: Topic::shard_group(GROUP),
             previous: None,
             epoch: Epoch(self.epoch),
-            needs_lease,
+            needs_lease: true,
             changes: TopicChanges::ShardGroup(ShardChanges {
                 shards: SHARDS,
                 owned: owned.collect(),

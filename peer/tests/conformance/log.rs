@@ -241,6 +241,6 @@ impl Log {
             (ELECTION.to_owned(), Campaign { member: self.members[&port].id, number, token })
         });
         let leaders = Arc::new(Leaders { epoch: Epoch(epoch), elections: first.into_iter().collect() });
-        (epoch > 0).then_some(SessionMessage::Leaders { leaders, needs_lease: self.has_leases })
+        (epoch > 0).then_some(SessionMessage::Leaders { leaders, needs_lease: true })
     }
 }

@@ -32,6 +32,7 @@ struct Session {
     sent_epoch: Option<Epoch>,
     has_version: bool,
     has_topic: bool,
+    wants_lease: bool,
     holds_view: bool,
     offered: Option<MemberId>,
 }
@@ -140,6 +141,7 @@ impl Seeds {
                 Session {
                     seed,
                     member: None,
+                    wants_lease: false,
                     sent_epoch: None,
                     has_version: false,
                     has_topic: false,
@@ -203,7 +205,7 @@ impl Seeds {
             self.subscribe(slot, None, log.epoch);
         }
         self.send(slot, [log.seed_list()].into_iter().chain(log.leaders()));
-        self.send(slot, self.sessions[&slot].has_topic.then(|| log.group.push(log.has_leases)));
+        self.send(slot, self.sessions[&slot].has_topic.then(|| log.group.push()));
     }
 
     // ---- requests ----
@@ -221,18 +223,18 @@ impl Seeds {
     }
 
     fn handle_ping(&mut self, slot: SeedSlot, nonce: u64) {
-        let Session { seed, member, .. } = self.sessions[&slot];
+        let Session { seed, member, wants_lease, .. } = self.sessions[&slot];
         let (address, ready) = (address(SEED_PORTS + seed), self.seed(slot).has_quorum);
         let has_cluster = self.seed(slot).log != "empty";
         if has_cluster && !std::mem::replace(&mut self.sessions.get_mut(&slot).unwrap().has_version, true) {
             self.send(slot, [SessionMessage::ClusterVersion(Version::LATEST)]);
         }
         self.send_frame(slot, Message::Pong { nonce, address, run_id: None, incarnation: None, ready });
-        if let Some(log) = self.logs.get(&self.seed(slot).log).filter(|log| log.has_leases) {
+        if let Some(log) = self.logs.get(&self.seed(slot).log).filter(|log| log.has_leases || wants_lease) {
+            let time = Duration::from_secs(if log.has_leases { 1 } else { 60 });
             let granted = member.filter(|id| log.get(*id).is_some()).map(|id| id.incarnation);
             let voters = vec![log.seeds.iter().map(|seed| SeedId(u64::from(*seed))).collect()];
-            let lease =
-                Lease { nonce, time: Duration::from_secs(1), granted, by: SeedId(seed.into()), voters };
+            let lease = Lease { nonce, time, granted, by: SeedId(seed.into()), voters };
             self.send(slot, [SessionMessage::Lease(lease)]);
         }
     }
@@ -246,6 +248,7 @@ impl Seeds {
                 self.reject(slot, reason(log.cluster()));
             }
             SessionMessage::Cluster(_) => self.send(slot, [SessionMessage::Cluster(Some(log.cluster()))]),
+            SessionMessage::Holder(_) => self.sessions.get_mut(&slot).unwrap().wants_lease = true,
             SessionMessage::Open { member, run_id, epoch } => self.handle_open(slot, member, run_id, epoch),
             SessionMessage::ChangesSince(epoch) => {
                 self.send(slot, log.changes_since(epoch));

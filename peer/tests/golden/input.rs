@@ -209,10 +209,9 @@ impl Player {
                 tags: tags(words.at(1)),
                 rejection: parse_rejection(words.from(2)),
             },
-            "leaders" => SessionMessage::Leaders {
-                leaders: Arc::new(leaders(words.from(1))),
-                needs_lease: words.has("needs-lease"),
-            },
+            "leaders" => {
+                SessionMessage::Leaders { leaders: Arc::new(leaders(words.from(1))), needs_lease: true }
+            }
             "catalog" => SessionMessage::Catalog(Arc::new(catalog_update(words.from(1)))),
             "services-rejected" => SessionMessage::ServicesRejected {
                 sequence: number(words.at(1)),

@@ -7,6 +7,7 @@
 //! peer seeds=3 ...                   a peer that has not started; see `Player::configure` for the options
 //! given incarnation=5 members=6002#3,6003#4 linked=6002 ...      a joined and linked member at 200 ms;
 //!                                    handshake=100ms delays each handshake answer (default 0)
+//!                                    `leased` keeps the member supplied with a lease, which the trace omits
 //! at 3s | wait | stalled until 3s    advance to a time; to the next deadline; to a time, with the process stalled
 //! s0 up | s0 down | s0 changes 5..7 died=6002#3@7 | ...          input on a seed's session
 //! s0 versions 200-201 | c1 versions 1-7 | s0 cluster-version latest      statements of versions
@@ -31,7 +32,7 @@
 //! s0 scope service=api election=b-* fixed=team:b allow=zone:*    the scope of the next admission
 //! s0 services-refused 2 web limit ... | s0 campaigns-refused 2 1 limit ...       one refused service or campaign
 //! moved 6009                         the peer now listens at that address
-//! s0 leaders 9 jobs=6001#5.1@8 needs-lease                       the leaders at an epoch
+//! s0 leaders 9 jobs=6001#5.1@8                                   the leaders at an epoch
 //! s0 campaigns-updated 2 | s0 campaigns-rejected 2 limit ...     the answer to the update with that sequence number
 //! ```
 //! The trace omits the requests that get an automatic answer:
@@ -111,6 +112,9 @@ struct Player {
     stated_seeds: BTreeSet<usize>,
     /// The last fetch of an admission on each current session, until the script answers it.
     fetches: BTreeMap<usize, Option<Epoch>>,
+    /// Whether the seeds keep the member supplied with a lease of 60 s, which the trace omits.
+    is_leased: bool,
+    granted: Option<(Incarnation, Instant)>,
     shows_routine: bool,
     shows_claims: bool,
 }
@@ -133,6 +137,8 @@ impl Player {
             scripted_versions: BTreeSet::new(),
             stated_seeds: BTreeSet::new(),
             fetches: BTreeMap::new(),
+            is_leased: false,
+            granted: None,
             shows_routine: false,
             shows_claims: false,
         }
@@ -157,7 +163,8 @@ impl Player {
             ping_misses: 3,
             token: words.key("token-file").map(token),
             hand_over_timeout: Config::default().hand_over_timeout,
-            pause_tolerance: words.key("tolerance").map_or(Duration::ZERO, duration),
+            pause_tolerance: words.key("tolerance").map(duration),
+            lease: words.key("lease").map(duration),
             token_file: words.key("token-file").map(|_| "join.token".into()),
             signs: words.key("signs").is_some(),
             max_version: Version::LATEST,
@@ -171,6 +178,7 @@ impl Player {
     /// Runs `given`: starts the peer, admits it, and opens its sessions and links. Returns a one-line summary.
     fn given(&mut self, words: Words<'_>) -> Vec<String> {
         self.configure(words);
+        self.is_leased = words.has("leased");
         let linked: BTreeSet<Address> = words.list("linked").into_iter().map(address).collect();
         let mut todo = self.core.step(self.now, Input::Start);
         let incarnation =
@@ -225,6 +233,7 @@ impl Player {
         }
         self.link_with(&linked, words.key("handshake").map_or(Duration::ZERO, duration));
         self.advance_to(Instant::START + Duration::from_millis(200));
+        self.step(Input::Wake);
         self.run_ids = vec![self.core.run_id()];
         let neighbours: Vec<String> = self.core.neighbours().map(|n| n.address.to_string()).collect();
         let view = self.core.view();
@@ -361,6 +370,7 @@ impl Player {
             match answer {
                 Some(answer) => answers.push(answer),
                 None if matches!(effect, Effect::Sent(_)) => {}
+                None if self.is_leased && is_about_lease(&effect) => {}
                 None if is_routine(&effect) && !self.shows_routine => {}
                 None => lines.push(self.show(&effect)),
             }
@@ -371,7 +381,25 @@ impl Player {
         for answer in answers {
             lines.extend(self.step(answer));
         }
+        lines.extend(self.grant_lease());
         lines
+    }
+
+    /// Lets the first seed that answers grant a lease, unless the last one is recent. That seed is the only voter.
+    fn grant_lease(&mut self) -> Vec<String> {
+        let answers = |seed: &usize| !self.silent_seeds.contains(seed);
+        let seed = self.stated_seeds.iter().copied().find(answers);
+        let (Some(seed), Some(own)) = (seed.filter(|_| self.is_leased), self.core.incarnation()) else {
+            return Vec::new();
+        };
+        if self.granted.is_some_and(|(to, at)| to == own && self.now.since(at) < Duration::from_secs(10)) {
+            return Vec::new();
+        }
+        self.granted = Some((own, self.now));
+        let (time, by) = (Duration::from_secs(60), SeedId(seed as u64));
+        let lease =
+            Lease { nonce: self.now.as_nanos(), time, granted: Some(own), by, voters: vec![[by].into()] };
+        self.step(from_seed(SeedSlot(seed), SessionMessage::Lease(lease)))
     }
 
     /// Returns whether the next ping makes `seed` state the cluster version. A seed without a cluster has none.
@@ -467,6 +495,14 @@ fn is_routine(effect: &Effect) -> bool {
                 SessionMessage::Transfer(TransferMessage::Hold) | SessionMessage::ViewDigest(_)
             )
     )
+}
+
+fn is_about_lease(effect: &Effect) -> bool {
+    match effect {
+        Effect::Log(line) => ["ACTIVE", "INACTIVE"].contains(&line.event()),
+        Effect::SendToSeed { message, .. } => matches!(message, Message::Session(SessionMessage::Holder(_))),
+        _ => matches!(effect, Effect::Active(_)),
+    }
 }
 
 /// Formats the peer's catalog, and the outcome of its own advertisement.

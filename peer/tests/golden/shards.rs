@@ -56,7 +56,7 @@ pub(super) fn parse_owners(words: Words<'_>) -> SessionMessage {
         topic: Topic::shard_group(GROUP),
         previous: None,
         epoch: Epoch(number(words.at(0))),
-        needs_lease: words.has("needs-lease"),
+        needs_lease: true,
         changes: TopicChanges::ShardGroup(ShardChanges { shards: SHARDS, owned, unowned: Vec::new() }),
     }))
 }

@@ -1,8 +1,8 @@
 //! Formats each effect of the peer as one line of a script.
 
 use coterie_common::wire::message::{
-    CloseReason, LinkMessage, OriginSummary, ProblemMessage, Relay, RumorId, SessionMessage, Span,
-    SyncMessage,
+    CloseReason, HolderMessage, LinkMessage, OriginSummary, ProblemMessage, Relay, RumorId, SessionMessage,
+    Span, SyncMessage,
 };
 use coterie_common::{Message, RunId, Version, VersionRange};
 use coterie_peer::core::{CampaignState, ConnectionId, Effect, SeedSlot};
@@ -14,9 +14,7 @@ use super::words::{show_change, show_leaders, show_report, show_time, show_trans
 fn show_campaign_state(state: &CampaignState) -> String {
     match state {
         CampaignState::Waiting => "waits".to_owned(),
-        CampaignState::Leading { member, token, needs_lease } => {
-            format!("leads as {member} token={token}{}", if *needs_lease { " needs-lease" } else { "" })
-        }
+        CampaignState::Leading { member, token } => format!("leads as {member} token={token}"),
         CampaignState::Lost(reason) => format!("lost {reason}"),
         CampaignState::Rejected(rejection) => format!("rejected {rejection}"),
     }
@@ -231,6 +229,7 @@ impl Player {
                 )
             }
             SessionMessage::Problems(ProblemMessage::Warnings(texts)) => format!("warnings {texts:?}"),
+            SessionMessage::Holder(HolderMessage::Request { time, .. }) => format!("wants-lease {time:?}"),
             other => panic!("a peer must not send {other:?}"),
         }
     }

@@ -94,7 +94,8 @@ impl World {
         let seeds = Seeds::new();
         let config = Config {
             seeds: vec!["127.0.0.1:5000".to_owned()],
-            pause_tolerance: Duration::from_secs(3),
+            pause_tolerance: Some(Duration::from_secs(3)),
+            lease: Some(Duration::from_secs(60)),
             ..Config::default()
         };
         let mut world = World {

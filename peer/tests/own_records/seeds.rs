@@ -7,7 +7,9 @@ use coterie_common::state::record::{
     Record, RecordAnswer, RecordUpdate, Refusals, TopicChanges, TopicUpdate,
 };
 use coterie_common::state::shard_group::{Candidacy, ShardChanges};
-use coterie_common::wire::message::{OwnAction, OwnRequest, Registration, Roster, SessionMessage};
+use coterie_common::wire::message::{
+    Lease, OwnAction, OwnRequest, Registration, Roster, SeedId, SessionMessage,
+};
 use coterie_common::{
     Address, CatalogUpdate, Change, Epoch, Event, Member, MemberInstances, Message, RejectReason, Rejection,
     ServiceInstance, ServiceUpdate, Version,
@@ -111,7 +113,18 @@ impl Seeds {
             Message::Versions(_) => return vec![message],
             Message::Ping { nonce } => {
                 let address = words::address("5000");
-                return vec![Message::Pong { nonce, address, run_id: None, incarnation: None, ready: true }];
+                let granted = self.is_member.then_some(self.catalog.member.id.incarnation);
+                let (time, by) = (std::time::Duration::from_secs(60), SeedId(0));
+                return vec![
+                    Message::Pong { nonce, address, run_id: None, incarnation: None, ready: true },
+                    Message::Session(SessionMessage::Lease(Lease {
+                        nonce,
+                        time,
+                        granted,
+                        by,
+                        voters: vec![[by].into()],
+                    })),
+                ];
             }
             Message::Session(SessionMessage::Cluster(_)) => {
                 let answers = [
@@ -134,7 +147,7 @@ impl Seeds {
                     unowned: Vec::new(),
                 });
                 let update =
-                    TopicUpdate { topic, previous: None, epoch: Epoch(0), needs_lease: false, changes };
+                    TopicUpdate { topic, previous: None, epoch: Epoch(0), needs_lease: true, changes };
                 SessionMessage::Topic(Arc::new(update))
             }
             Message::Session(SessionMessage::Confirm(member)) => {

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coterie_common::base::limits::LEASE_RANGE;
 use coterie_common::wire::message::{
     BallotId, DeathProposal, MeshMessage, RegisterProposal, SeedId, Vote, VoteReply,
 };
@@ -16,6 +17,9 @@ use coterie_common::{Instant, MemberId, RejectReason, Rejection};
 
 use super::registry::blocks_majority;
 use super::tally::VoteTally;
+
+/// The shortest pause before a ballot that waits for a grant is repeated. Grants that end together thus share a round.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(25);
 
 /// A request to the seeds to vote. A voter queues it while its registry is behind the leader's.
 #[derive(Clone, Debug, PartialEq)]
@@ -110,6 +114,8 @@ pub struct Ballot {
     tally: VoteTally<(Vote, Instant), Rejection>,
     /// The reasons of the abstentions.
     abstained: BTreeMap<SeedId, Rejection>,
+    /// When the first of the grants ends for which seeds have withheld their votes.
+    first_grant_end: Option<Instant>,
     /// When the ballot times out.
     ends: Instant,
 }
@@ -117,7 +123,7 @@ pub struct Ballot {
 impl Ballot {
     /// Creates a ballot among the voter `sets` that times out at `ends`.
     pub fn new(sets: Vec<BTreeSet<SeedId>>, ends: Instant) -> Self {
-        Ballot { sets, tally: VoteTally::default(), abstained: BTreeMap::new(), ends }
+        Ballot { sets, tally: VoteTally::default(), abstained: BTreeMap::new(), first_grant_end: None, ends }
     }
 
     /// Records a vote and returns whether it counts. Only the first vote of each voter counts.
@@ -125,6 +131,11 @@ impl Ballot {
         let seed = reply.vote.seed;
         if !self.expects_vote_from(seed) {
             return false;
+        }
+        if reply.waits_for_lease() {
+            // The time is remote input.
+            let end = now + Duration::from_millis(reply.age_ms).clamp(RETRY_PAUSE_MIN, *LEASE_RANGE.end());
+            self.first_grant_end = Some(self.first_grant_end.map_or(end, |first| first.min(end)));
         }
         match reply.rejection {
             // An abstention is final in this ballot. The seed can vote again in the retry.
@@ -167,7 +178,7 @@ impl Ballot {
             Verdict::Rejected(most_common_rejection(&self.tally.no))
         } else if blocks_majority(&self.sets, |seed| self.abstained.get(&seed).is_some_and(is_withheld)) {
             // Without this the ballot would wait for a seed that is down, though its vote cannot make a majority.
-            let reason = if self.waits_for_lease() {
+            let reason = if self.first_grant_end.is_some() {
                 RejectReason::LeaseGranted
             } else {
                 RejectReason::PauseTolerance
@@ -182,9 +193,9 @@ impl Ballot {
         }
     }
 
-    /// Returns whether a seed withheld its vote because it has granted a lease.
-    pub(crate) fn waits_for_lease(&self) -> bool {
-        self.abstained.values().any(|rejection| rejection.reason == RejectReason::LeaseGranted)
+    /// Returns when another round can get a vote that a seed has withheld for a lease, or `None` if none has.
+    pub(crate) fn first_grant_end(&self) -> Option<Instant> {
+        self.first_grant_end
     }
 
     /// Returns whether a seed withheld its vote because of the member's pause tolerance.

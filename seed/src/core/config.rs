@@ -36,8 +36,10 @@ pub struct Config {
     pub started: Timestamp,
     /// The keys of a secure cluster.
     pub keys: Keys,
-    /// The lease that this seed grants to members. Zero disables leases.
+    /// The longest lease that this seed grants. Zero selects the cluster's length.
     pub lease: Duration,
+    /// The pause tolerance of a native member that states none. `None` selects the pause that the lease covers.
+    pub pause_tolerance: Option<Duration>,
     /// The highest version that this seed supports.
     pub max_version: Version,
 }

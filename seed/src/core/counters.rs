@@ -17,15 +17,13 @@ coterie_common::counters! {
     BroadcastsUnacknowledged "broadcasts_unacknowledged"
         "Messages that this seed passed to a peer that did not acknowledge them; each sender got an error";
     CampaignsEnded "campaigns_ended"
-        "Members whose campaigns the seeds ended while this seed ran, because they had long had no lease";
+        "Members whose campaigns the seeds ended while this seed ran, because they had no lease";
     ConnectionsBrokenOff "connections_broken_off" "Connections that ended with a transport or protocol error";
     ConnectionsCutOff "connections_cut_off" "Connections that were closed because the remote end did not read";
     ConnectionsOverLimit "connections_over_limit"
         "Connections that arrived at the seed's connection limit; each one evicts another or is closed soon";
     ConnectionsWithAHostOverLimit "connections_with_a_host_over_limit"
         "Connections from a host that already held half of the connection limit";
-    SuspicionsByLease "suspicions_by_lease"
-        "Death ballots that were opened because a member sent no ping for most of its lease";
     ElectionsByProof "elections_by_proof"
         "Elections that this seed started at once because a majority found the leader's process gone";
     RequestsBeforeLeading "requests_before_leading"

@@ -146,7 +146,7 @@ pub enum Body {
     Upgrade(Version),
 
     // ---- version 5 ----
-    /// Ends the campaigns and candidacies of a member that has had no lease for several periods. It stays a member.
+    /// Ends the campaigns and candidacies of a member that has no lease. It stays a member.
     Lapse {
         /// The ballot that passed.
         ballot: BallotId,
@@ -179,12 +179,25 @@ pub enum Body {
     // ---- version 8 ----
     /// Like `SeedRemove`, but the tokens that the seed has signed and that the registry lists stay valid.
     SeedRemoveKeepingTokens(SeedId),
+
+    // ---- version 9 ----
+    /// Makes a member a holder of leases for the rest of its incarnation. It needs no ballot, because it takes nothing away.
+    Holder {
+        /// The member.
+        member: MemberId,
+        /// The longest lease that a seed may grant it. The first recorded length is final.
+        time: Duration,
+    },
 }
 
 impl Body {
     /// Returns the cluster version that a seed must support to apply this command.
     pub fn version(&self) -> Version {
-        if let Body::Upgrade(version) = self { *version } else { Version::OLDEST }
+        match self {
+            Body::Upgrade(version) => *version,
+            Body::Holder { .. } => Version::NINTH,
+            _ => Version::OLDEST,
+        }
     }
 }
 
@@ -245,7 +258,7 @@ pub enum Applied {
     SeedRemoved,
     /// One seed's revocation was recorded, and took effect if it completed a majority.
     RevocationRecorded,
-    /// The longest lease is recorded, now or by an earlier entry.
+    /// The longest lease or the holder is recorded, now or by an earlier entry.
     LeaseRecorded,
     /// The cluster has at least the requested version, or large views, now or from an earlier entry.
     Upgraded,
@@ -328,6 +341,7 @@ impl fmt::Display for Entry {
             Body::Secure(keys) => write!(f, "Close with {} keys", keys.len()),
             Body::Revoke(revocation) => write!(f, "Revoke {:?}", revocation.revoked),
             Body::Lease(time) => write!(f, "Lease {time:?}"),
+            Body::Holder { member, time } => write!(f, "Holder {member} of {time:?}"),
             Body::Upgrade(version) => write!(f, "Upgrade to {version}"),
             Body::Reachability(records) => write!(f, "Reachability of {}", records.len()),
             Body::Renewal { renewal, .. } => {

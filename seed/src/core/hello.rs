@@ -4,7 +4,9 @@
 //! for a stale copy of a data directory needs remembered state, and is in `directories`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
+use coterie_common::base::limits::FIRST_EPOCH_MAX;
 use coterie_common::wire::codec::VERSION;
 use coterie_common::wire::message::{CloseReason, History, SeedHello, SeedId};
 use coterie_common::{Epoch, PublicKey, Version, VersionRange};
@@ -104,17 +106,69 @@ type SeedKeys = BTreeMap<String, Option<PublicKey>>;
 /// The prefix of the entry by which a hello's seed list states `--first-epoch`. No address begins with it.
 const FIRST_EPOCH_PREFIX: &str = "first-epoch=";
 
-/// Returns the entry that states `epoch` in a hello's seed list.
+/// What a seed without a history states about the epoch above which its cluster starts.
 ///
-/// Seeds that bootstrap together must agree on the first epoch, or their logs would conflict. Every release compares
-/// the lists of such seeds, so even one that does not know the option rejects a mismatch.
-pub fn first_epoch_entry(epoch: Epoch) -> (String, Option<PublicKey>) {
-    (format!("{FIRST_EPOCH_PREFIX}{epoch}"), None)
+/// Seeds that bootstrap together must agree on that epoch, or their logs would conflict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FirstEpoch {
+    /// The operator has set this epoch, or the seed's log has begun at it.
+    Fixed(Epoch),
+    /// The seed's directory was created at this time, in microseconds. The seed accepts any epoch but 0.
+    Clock(Epoch),
 }
 
-/// Returns the first epoch that a hello states, for comparisons and messages.
-fn first_epoch(hello: &SeedHello) -> &str {
-    hello.list.keys().find_map(|entry| entry.strip_prefix(FIRST_EPOCH_PREFIX)).unwrap_or("none")
+impl FirstEpoch {
+    /// Returns the entry of a hello's seed list. Every release compares those lists, so even 0.5.0 rejects a mismatch.
+    pub fn entry(self) -> Option<(String, Option<PublicKey>)> {
+        (self != FirstEpoch::Fixed(Epoch(0))).then(|| (format!("{FIRST_EPOCH_PREFIX}{self}"), None))
+    }
+
+    /// Returns the statement in `hello`.
+    fn of(hello: &SeedHello) -> Self {
+        let text =
+            hello.list.keys().find_map(|entry| entry.strip_prefix(FIRST_EPOCH_PREFIX)).unwrap_or_default();
+        let epoch = |text: &str| Epoch(text.parse().unwrap_or(0).min(FIRST_EPOCH_MAX));
+        text.strip_prefix("clock:")
+            .map_or(FirstEpoch::Fixed(epoch(text)), |time| FirstEpoch::Clock(epoch(time)))
+    }
+
+    fn conflicts_with(self, other: Self) -> bool {
+        match (self, other) {
+            (FirstEpoch::Fixed(one), FirstEpoch::Fixed(other)) => one != other,
+            (FirstEpoch::Fixed(epoch), _) | (_, FirstEpoch::Fixed(epoch)) => epoch == Epoch(0),
+            (FirstEpoch::Clock(_), FirstEpoch::Clock(_)) => false,
+        }
+    }
+
+    /// Returns the epoch on which this seed and the `others` agree: a fixed one, or else the latest time.
+    ///
+    /// # Errors
+    /// If two of the others have fixed different epochs.
+    pub fn agree<'a>(self, others: impl Iterator<Item = &'a SeedHello>) -> Result<Epoch, String> {
+        let agreed = others.map(FirstEpoch::of).try_fold(self, |one, other| match (one, other) {
+            _ if one.conflicts_with(other) => {
+                Err(format!("--first-epoch differs: {one} and {other}; give every seed the same value"))
+            }
+            (FirstEpoch::Clock(one), FirstEpoch::Clock(other)) => Ok(FirstEpoch::Clock(one.max(other))),
+            (FirstEpoch::Fixed(epoch), _) | (_, FirstEpoch::Fixed(epoch)) => Ok(FirstEpoch::Fixed(epoch)),
+        });
+        agreed.map(|(FirstEpoch::Fixed(epoch) | FirstEpoch::Clock(epoch))| epoch)
+    }
+}
+
+impl fmt::Display for FirstEpoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            FirstEpoch::Fixed(epoch) => epoch.fmt(f),
+            FirstEpoch::Clock(time) => write!(f, "clock:{time}"),
+        }
+    }
+}
+
+/// Returns the seeds in a hello's list, without the first epoch.
+fn listed_seeds(hello: &SeedHello) -> SeedKeys {
+    let seeds = hello.list.iter().filter(|(entry, _)| !entry.starts_with(FIRST_EPOCH_PREFIX));
+    seeds.map(|(entry, key)| (entry.clone(), *key)).collect()
 }
 
 /// Checks that two hellos agree on the protocol version and on the cluster or seed list, and have distinct seed IDs.
@@ -151,21 +205,24 @@ fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
                 )
             });
         }
-        (None, None) if first_epoch(own) != first_epoch(other) => {
+        (None, None) if FirstEpoch::of(own).conflicts_with(FirstEpoch::of(other)) => {
+            let is_default = [own, other].iter().any(|it| matches!(FirstEpoch::of(it), FirstEpoch::Clock(_)));
+            let hint =
+                if is_default { "; it is 0 in release 0.5.0 and with --max-cluster-version 8" } else { "" };
             return Err(format!(
-                "--first-epoch differs: {} at {}, {} at {}; give every seed the same value",
-                first_epoch(own),
+                "--first-epoch differs: {} at {}, {} at {}; give every seed the same value{hint}",
+                FirstEpoch::of(own),
                 own.address,
-                first_epoch(other),
+                FirstEpoch::of(other),
                 other.address
             ));
         }
-        (None, None) if own.list != other.list => {
+        (None, None) if listed_seeds(own) != listed_seeds(other) => {
             let only = |a: &SeedKeys, b: &SeedKeys| {
                 a.keys().filter(|seed| !b.contains_key(*seed)).cloned().collect::<Vec<_>>().join(",")
             };
-            let ours = only(&own.list, &other.list);
-            let theirs = only(&other.list, &own.list);
+            let ours = only(&listed_seeds(own), &listed_seeds(other));
+            let theirs = only(&listed_seeds(other), &listed_seeds(own));
             return Err(if ours.is_empty() && theirs.is_empty() {
                 format!(
                     "the seed list of {} has different keys; give every seed the same list",
@@ -350,17 +407,36 @@ mod tests {
     #[test]
     fn first_epoch_must_match_only_before_bootstrap() {
         let with = |mut hello: SeedHello, epoch| {
-            hello.list.extend([first_epoch_entry(Epoch(epoch))]);
+            hello.list.extend(FirstEpoch::Fixed(Epoch(epoch)).entry());
             hello
         };
         let own = with(hello(0, None), 7);
         assert_eq!(outcome(&own, with(hello(1, None), 7)), Ok(1));
         assert_eq!(outcome(&own, hello(1, Some(1))), Ok(1));
-        for (other, value) in [(with(hello(1, None), 8), "8"), (hello(1, None), "none")] {
+        for (other, value) in [(with(hello(1, None), 8), "8"), (hello(1, None), "0")] {
             let text =
                 format!("--first-epoch differs: 7 at s0:1, {value} at s1:1; give every seed the same value");
             assert_eq!(outcome(&own, other), rejected(&text));
         }
+    }
+
+    #[test]
+    fn seeds_agree_on_a_fixed_epoch_or_the_latest_time() {
+        let (clock, fixed) = (|time| FirstEpoch::Clock(Epoch(time)), |epoch| FirstEpoch::Fixed(Epoch(epoch)));
+        let with = |id, epoch: FirstEpoch| {
+            let mut hello = hello(id, None);
+            hello.list.extend(epoch.entry());
+            hello
+        };
+        let agree = |others: [FirstEpoch; 2]| clock(50).agree(others.map(|it| with(1, it)).iter()).ok();
+        assert_eq!(agree([clock(70), clock(60)]), Some(Epoch(70)));
+        assert_eq!(agree([clock(70), fixed(9)]), Some(Epoch(9)));
+        assert_eq!(agree([fixed(8), fixed(9)]), None);
+        assert_eq!(outcome(&with(0, clock(50)), with(1, clock(60))), Ok(1));
+        assert_eq!(outcome(&with(0, clock(50)), with(1, fixed(9))), Ok(1));
+        let text = "--first-epoch differs: clock:50 at s0:1, 0 at s1:1; give every seed the same value; it is 0 in release \
+                    0.5.0 and with --max-cluster-version 8";
+        assert_eq!(outcome(&with(0, clock(50)), hello(1, None)), rejected(text));
     }
 
     #[test]

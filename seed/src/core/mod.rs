@@ -115,6 +115,8 @@ pub struct Seed {
     upkeep_next: Instant,
     /// When upkeep next scans all sessions and members.
     scan_next: Instant,
+    /// When the next grant to a worker ends, or the lapses must be polled for another reason.
+    lapses_next: Instant,
     /// The next deadline, computed at the end of the last step.
     deadline: Instant,
 }
@@ -145,6 +147,7 @@ impl Seed {
             missed: Tally::default(),
             upkeep_next: Instant::START,
             scan_next: Instant::START,
+            lapses_next: Instant::START,
             deadline: Instant::START,
             registry,
             cx,
@@ -174,13 +177,14 @@ impl Seed {
         }
         self.leadership.poll_raft_election(&mut self.cx);
         self.poll_upkeep();
+        self.poll_lapses();
         self.poll_registrations();
         self.poll_deaths();
         self.poll_reachability();
         self.poll_admissions();
         self.sessions.poll_push(&mut self.cx, &self.registry, &self.presence);
         let requests_deadline = self.leader.deadline().min(self.forwarding.deadline());
-        let own_deadline = self.upkeep_next.min(self.leadership.election_at());
+        let own_deadline = self.upkeep_next.min(self.lapses_next).min(self.leadership.election_at());
         self.deadline = requests_deadline.min(self.sessions.push_deadline()).min(own_deadline);
         self.cx.take_effects(self.raise.is_elected)
     }

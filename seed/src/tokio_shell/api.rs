@@ -16,8 +16,8 @@ use coterie_integrations::{KnownMembers, KnownTopic, Metric, NodeFuture, SeedTop
 use tokio::sync::watch;
 
 use super::metrics::{
-    backup_gauge, capacity_gauges, election_leader_gauge, leader_active_gauge, metrics, problem_gauge,
-    service_gauges, shard_group_gauges, unreachable_gauge,
+    backup_gauge, capacity_gauges, election_leader_gauge, holders_gauge, leader_active_gauge, metrics,
+    problem_gauge, service_gauges, shard_group_gauges, unreachable_gauge,
 };
 use super::node::Handle;
 use super::token_use::{request_tokens, token_gauges};
@@ -81,6 +81,7 @@ impl coterie_integrations::NodeApi for SeedApi {
                 &verdicts,
             ));
             metrics.push(unreachable_gauge(session.failures()));
+            metrics.extend(handle.holders().await.map(holders_gauge));
             metrics
                 .extend(catalog.iter().flat_map(|it| service_gauges(it, &session.outages().lost_services)));
             metrics.extend(problems.iter().flat_map(|it| [problem_gauge(it), backup_gauge(&verdicts)]));

@@ -61,11 +61,13 @@ pub struct Options {
     pub journal: EventLogOptions,
     /// The failure-detection timeouts.
     pub patience: Timeouts,
-    /// The duration of the leases that this seed grants. Zero disables leases.
+    /// The longest lease that this seed grants. Zero selects the cluster's length.
     pub lease: Duration,
+    /// The pause tolerance of a native member that states none. `None` selects the pause that the lease covers.
+    pub pause_tolerance: Option<Duration>,
     /// The highest version that this seed states and accepts.
     pub max_version: Version,
-    /// The epoch above which a new cluster starts (`--first-epoch`).
+    /// The epoch above which a new cluster starts (`--first-epoch`). `None` selects the time in microseconds.
     pub first_epoch: Option<Epoch>,
     /// The Raft settings.
     pub raft: raft::Options,
@@ -88,7 +90,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Creates the options of a seed without a key or leases, and with the default timeouts.
+    /// Creates the options of a seed without a key, and with the default timeouts.
     pub fn new(
         own: SeedEntry,
         address: Address,
@@ -109,6 +111,7 @@ impl Options {
             consul: None,
             patience: Timeouts::default(),
             lease: Duration::ZERO,
+            pause_tolerance: None,
             max_version: Version::LATEST,
             first_epoch: None,
             raft: raft::Options::default(),
@@ -141,6 +144,7 @@ pub(super) fn core_config(
         requests_from,
         patience: options.patience,
         lease: options.lease,
+        pause_tolerance: options.pause_tolerance,
         max_version: options.max_version,
         printed: store.committed_index(),
         started: wall(),

@@ -152,6 +152,15 @@ pub(super) fn unreachable_gauge(failures: &Failures) -> Metric {
     Metric::gauge("members_unreachable", help, failures.unreachable.len() as u64)
 }
 
+/// Returns the gauge that counts the members with leases.
+pub(super) fn holders_gauge(holders: usize) -> Metric {
+    Metric::gauge(
+        "lease_holders",
+        "Number of members that have asked for a lease; 0 below cluster version 9",
+        holders as u64,
+    )
+}
+
 /// Returns the gauges that show how full the view and the catalog are, and how many members read the catalog.
 pub(super) fn capacity_gauges(capacity: &Capacity) -> [Metric; 4] {
     let series = |read: fn(&ResourceUse) -> u64| {
@@ -217,6 +226,7 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
         election_leader_gauge(&leaders),
         leader_active_gauge(&leaders, &outages.leaders_without_grant, &failures, &verdicts),
         unreachable_gauge(&failures),
+        holders_gauge(core.registry().holders().len()),
     ];
     let mut catalog = Catalog::default();
     catalog.merge(&core.registry().whole_catalog().unwrap_or_default(), |_| true);
@@ -280,6 +290,7 @@ pub fn metric_catalog() -> Vec<Metric> {
         election_leader_gauge(&leaders),
         leader_active_gauge(&leaders, &[], &failures, &Verdicts::default()),
         unreachable_gauge(&failures),
+        holders_gauge(0),
     ];
     counters
         .chain(gauges)

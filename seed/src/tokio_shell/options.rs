@@ -14,7 +14,7 @@ use coterie_common::identity::seed_list::{SeedEntry, SeedList, canonical};
 use coterie_common::net::Failure;
 use coterie_common::net::cpu_watch::watch_cpu_quota;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
-use coterie_common::net::options::{HostPort, NodeArgs, parse, parse_lease};
+use coterie_common::net::options::{HostPort, NodeArgs, parse, parse_lease, parse_pause_tolerance};
 use coterie_common::net::own_address::{AUTO, Listening, OwnAddress};
 use coterie_common::net::platform::trim_heaps_periodically;
 use coterie_common::net::process::{self, exit, stop_signal};
@@ -112,10 +112,10 @@ pub struct SeedArgs {
     )]
     force_new_cluster: Option<String>,
 
-    /// Start the epochs and incarnations of a new cluster above this number
+    /// Start the epochs and incarnations of a new cluster above this number (default: the time in microseconds)
     ///
-    /// Use it after all data directories are lost, so that fencing by epoch stays correct. Give every seed the same
-    /// value, above every earlier epoch: usually the present time in microseconds. It has no effect on a data directory
+    /// The default keeps fencing tokens rising after all data directories are lost. Pass a higher number if the clocks
+    /// are wrong, or 0 for short numbers in a demo. Give every seed the same value. It has no effect on a data directory
     /// that holds a log. See docs/operate/recovery.md [example: 1798280000000000]
     #[arg(
         long,
@@ -160,10 +160,10 @@ pub struct SeedArgs {
     )]
     admit: AdmitPolicy,
 
-    /// Grant members leases of this duration, from 200ms to 60s (default: no leases)
+    /// The length of a lease, from 200ms to 60s (default: the cluster's length, which is 10s at first)
     ///
-    /// The seeds do not remove a silent member before its lease expires. A partitioned member therefore knows when it
-    /// may have been removed. Use the same value on every seed [example: 10s]
+    /// Every leader and shard owner holds a lease. Its work moves when that lease ends, so a longer lease survives longer
+    /// pauses but delays a failover. A member can choose a shorter one. Use the same value on every seed [example: 10s]
     #[arg(
         long,
         value_name = "TIME",
@@ -173,10 +173,23 @@ pub struct SeedArgs {
     )]
     lease: Option<Duration>,
 
+    /// Keep a silent member for this long, up to 60s, unless it states its own (default: the pause that the lease covers)
+    ///
+    /// The member leaves service discovery at once, and a crash is detected as quickly as without it. Use the same value on
+    /// every seed [example: 0s]
+    #[arg(
+        long,
+        value_name = "TIME",
+        env = "COTERIE_PAUSE_TOLERANCE",
+        value_parser = parse_pause_tolerance,
+        help_heading = "Failure detection"
+    )]
+    pause_tolerance: Option<Duration>,
+
     /// The highest cluster version that this seed accepts (default: the highest that this release supports)
     ///
-    /// A new cluster starts at the highest version that all its seeds accept. Set a lower one to keep the option of
-    /// running the previous release [example: 8]
+    /// Set a lower one on every seed of a new cluster to keep the option of running the previous release. That cluster's
+    /// epochs start at 0 [example: 8]
     #[arg(
         long,
         value_name = "VERSION",
@@ -328,6 +341,7 @@ impl SeedArgs {
             config: self.node.config_name(),
             patience: timeouts,
             lease: self.lease.unwrap_or_default(),
+            pause_tolerance: self.pause_tolerance,
             raft: raft::Options::from_timeouts(timeouts),
             max_version: self.max_cluster_version.map_or(Version::LATEST, Version),
             first_epoch: self.first_epoch.map(Epoch),

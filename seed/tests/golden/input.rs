@@ -3,8 +3,8 @@
 use coterie_common::history::HistoryMessage;
 use coterie_common::state::record::{Record, RecordUpdate};
 use coterie_common::wire::message::{
-    ExitMessage, ExitReport, ExitStatement, MonitorMessage, Note, Reachability, ReachabilityProposal, Relay,
-    RenewalMessage, SeedReport, TransferMessage, Witness,
+    ExitMessage, ExitReport, ExitStatement, HolderMessage, MonitorMessage, Note, Reachability,
+    ReachabilityProposal, Relay, RenewalMessage, SeedReport, TransferMessage, Witness,
 };
 use coterie_common::{ServiceInstance, ServiceUpdate};
 
@@ -133,6 +133,10 @@ impl Player {
             "exit" => SessionMessage::Exit(ExitMessage::Report(self.exit_report(rest))),
             "witness" => SessionMessage::Exit(ExitMessage::WitnessRequest(words::id(rest.at(0)))),
             "tokens" => SessionMessage::TokensRequest,
+            "wants-lease" => SessionMessage::Holder(HolderMessage::Request {
+                time: duration(rest.at(0)),
+                extensions: Default::default(),
+            }),
             "status" => SessionMessage::StatusRequest,
             "history" => SessionMessage::PastRequest,
             "events" => SessionMessage::History(HistoryMessage::Request(Box::default())),
@@ -238,6 +242,9 @@ impl Player {
                 let settings = rest.key("lease").map(|it| ("--lease".to_owned(), it.to_owned()));
                 let report = SeedReport { settings: settings.into_iter().collect(), ..SeedReport::default() };
                 MeshMessage::Monitor(MonitorMessage::Report(Box::new(report)))
+            }
+            "holder-request" => {
+                MeshMessage::HolderRequest { member: id(rest.at(0)), time: duration(rest.at(1)) }
             }
             "exit" => MeshMessage::Exit(self.exit_report(rest)),
             "repair" => MeshMessage::Repair { member: id(rest.at(0)), target: address(rest.at(1)) },
@@ -350,6 +357,7 @@ impl Player {
             "upgrade" => Entry::new(Body::Upgrade(version(rest.at(0)))),
             "large-views" => Entry::new(Body::LargeViews),
             "leases-stopped" => Entry::new(Body::Note(Box::new(Note::LeasesStopped(Vec::new())))),
+            "holder" => Entry::new(Body::Holder { member: id(rest.at(0)), time: duration(rest.at(1)) }),
             "lease" => Entry::new(Body::Lease(duration(rest.at(0)))),
             "lapse" => {
                 let lapse = lapse(rest);

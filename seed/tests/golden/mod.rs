@@ -9,7 +9,8 @@
 //! given leader members=6001#3,6005#5j sessions=1:6001#3 ...
 //!                                       s0 leads in term 1, and s1 and s2 are connected; s1 holds all members'
 //!                                       sessions unless `no-sessions`; the overlay is a ring unless `unlinked`;
-//!                                       `lease=500ms` enables leases; `version=8` sets the cluster version (default: the latest);
+//!                                       `lease=500ms` sets the lease, and makes the members holders unless they are `plain`;
+//!                                       `tolerant` keeps the default pause tolerance; `large-views` adds that entry; `version=8` sets the cluster version (default: the latest);
 //!                                       `max-version=8` limits this seed, also after `seed`; `elections=N`
 //!                                       lets the first members lead N elections; `secure` gives the seeds keys
 //! given follower members=...            the same, but s1 leads
@@ -46,7 +47,7 @@
 //! 1 revoke 6001#3 | commit 5 lease 8s   an operator's revocation; the entry that records the lease
 //! 1 present ... | s1 renewal ...        join tokens and their renewal; see `tokens`
 //! 1 operator | 1 events                 the start of an operator's request; a query of the history
-//! start-monitor | s1 monitor lease=none | commit 9 leases-stopped | problems
+//! start-monitor | s1 monitor lease=none | problems
 //!                                       the start of the reports, another seed's report, a note, and the list of problems
 //! counter votes_withheld | histogram wake_delay                  a counter; the number of samples in a histogram
 //! log-end 2 3                           the term and the index of the last entry on disk
@@ -129,6 +130,7 @@ fn core(seeds: u64, words: Words<'_>) -> Seed {
         requests_from: 0,
         patience: Timeouts::default(),
         lease: words.key("lease").map_or_default(duration),
+        pause_tolerance: (!words.has("tolerant")).then_some(Duration::ZERO),
         printed: words.number("logged").unwrap_or(0),
         max_version: words.key("max-version").map_or(Version::LATEST, version),
         started: STARTED,
@@ -220,6 +222,9 @@ impl Player {
             Commit { index: 1, payload: Payload::Seeds(vec![seeds]) },
             Commit { index: 2, payload: Payload::Entry(Entry { version, ..Entry::new(bootstrap) }) },
         ];
+        if words.has("large-views") {
+            log.push(Commit { index: 2, payload: Payload::Entry(Entry::new(Body::LargeViews)) });
+        }
         for member in &members {
             let plain = Joiner::new(member.id.address, member.life);
             let joiner = Joiner { wire: member.wire, tags: member.tags.clone(), ..plain };
@@ -228,7 +233,16 @@ impl Player {
         }
         if let Some(lease) = lease {
             let index = log.last().map_or(0, |last| last.index) + 1;
-            log.push(Commit { index, payload: Payload::Entry(Entry::new(Body::Lease(lease))) });
+            let is_holder = |it: &&Arc<Member>| {
+                it.wire == Wire::Native && !words.has("plain") && version >= Version::NINTH
+            };
+            let holders = members
+                .iter()
+                .filter(is_holder)
+                .map(|it| Body::Holder { member: it.id, time: Duration::from_secs(60) });
+            // The entries share an index, so that the script's indexes do not depend on the number of holders.
+            let bodies = [Body::Lease(lease)].into_iter().chain(holders);
+            log.extend(bodies.map(|body| Commit { index, payload: Payload::Entry(Entry::new(body)) }));
         }
         for entry in campaign_entries(&members, words.number("elections").unwrap_or(0)) {
             let index = log.last().map_or(0, |last| last.index) + 1;

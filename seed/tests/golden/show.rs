@@ -299,6 +299,7 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
                 p.ballot, p.lapse.member, p.lapse.sequence, p.commit
             )
         }
+        MeshMessage::HolderRequest { member, time } => format!("holder-request {member} {time:?}"),
         MeshMessage::LeaderGone { term, last } => {
             format!("leader of term {term} is gone, log ends with {last}")
         }
@@ -361,6 +362,7 @@ pub(super) fn show_entry(entry: &Entry) -> String {
         | Body::Secure(_)
         | Body::Revoke(_)
         | Body::Lease(_)
+        | Body::Holder { .. }
         | Body::Renewal { .. }
         | Body::Actor(_)
         | Body::Note(_)

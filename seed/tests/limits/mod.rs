@@ -99,6 +99,7 @@ fn leader_with(registry: Registry, timeouts: Timeouts) -> Seed {
         requests_from: 0,
         patience: timeouts,
         lease: Duration::ZERO,
+        pause_tolerance: Some(Duration::ZERO),
         printed: 0,
         max_version: Version::LATEST,
         started: Timestamp::default(),

@@ -72,6 +72,7 @@ impl TwoSeeds {
                 requests_from: 0,
                 patience: Timeouts::default(),
                 lease: std::time::Duration::ZERO,
+                pause_tolerance: Some(std::time::Duration::ZERO),
                 printed: 0,
                 max_version: Version::LATEST,
                 started: Timestamp::default(),

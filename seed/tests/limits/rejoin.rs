@@ -24,6 +24,7 @@ fn start(registry: Registry, started: u64, lease: Duration) -> Seed {
         requests_from: 0,
         patience: Timeouts::default(),
         lease,
+        pause_tolerance: Some(Duration::ZERO),
         printed: 0,
         max_version: Version::LATEST,
         started: time(started),
@@ -51,7 +52,7 @@ fn seconds_without_view(registry: Registry, started: u64, lease: Duration) -> u6
 #[test]
 fn restored_seed_waits_for_leases_and_rejoins() {
     let restored = restored_from(registry(2, 0), record(), 100, time(0));
-    assert_eq!(seconds_without_view(restored.clone(), 5_000, Duration::ZERO), 10);
+    assert_eq!(seconds_without_view(restored.clone(), 5_000, Duration::ZERO), 19, "the default lease");
     assert_eq!(seconds_without_view(restored, 5_000, Duration::from_millis(20_500)), 30);
 }
 

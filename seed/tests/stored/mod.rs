@@ -209,6 +209,7 @@ fn entry_encoding_is_unchanged() {
         "entries-6.txt",
         "entries-7.txt",
         "entries-8.txt",
+        "entries-9.txt",
     ]
     .map(read_stored)
     .concat();
@@ -221,6 +222,7 @@ fn entry_encoding_is_unchanged() {
         sixth_version_entries(),
         seventh_version::notes(),
         eighth_version::entries(),
+        vec![Entry::new(Body::Holder { member: id(6001), time: Duration::from_millis(500) })],
     ]
     .concat();
     assert_eq!(entries.len(), released.lines().count());

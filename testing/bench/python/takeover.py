@@ -1,4 +1,4 @@
-"""Measures the takeover after a crash in a cluster with leases, against a cluster without leases and against etcd."""
+"""Measures the takeover after a crash for each kind of client, and compares it with that in etcd."""
 
 import argparse
 import os
@@ -6,17 +6,17 @@ import shutil
 import signal
 import sys
 import tempfile
-import time
 import uuid
+from collections import defaultdict
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
 import takeover_cases as cases
-from processes import PROGRAM, ROOT, run, wait_until
+from processes import PROGRAM, ROOT, run
 from programs import Programs
 from takeover_cases import Cluster, Etcd, Tools, Trial
-from takeover_report import COMPARED_WITH_ETCD, GRACEFUL, LEASES, NO_LEASES, WITHOUT_PROOF, Report, Results
+from takeover_report import COMPARED_WITH_ETCD, ETCD, GRACEFUL, WITHOUT_PROOF, Report, Results
 
 Case = Callable[[Cluster, ExitStack], Trial]
 
@@ -41,59 +41,36 @@ GO_CASES = {"go", "container"}
 # Each round of the cases in WITHOUT_PROOF takes a whole lease.
 SLOW_ROUNDS_MAX = 5
 
-# The seconds without a new entry before a fault. A seed reuses the result of a joiner's probe for 500 ms.
-QUIET_BEFORE = 0.6
-# The same after a takeover. It exceeds the 100 ms for which the seeds delay marking a member as unreachable.
-QUIET_AFTER = 0.2
 
-
-def wait_for_quiet(clusters: list[Cluster], seconds: float) -> None:
-    def is_quiet() -> bool:
-        before = [cluster.applied() for cluster in clusters]
-        time.sleep(seconds)
-        return before == [cluster.applied() for cluster in clusters]
-
-    wait_until(f"{seconds} s without a Raft entry", is_quiet, interval=0)
-
-
-def run_round(name: str, number: int, leased: Cluster, plain: Cluster, results: Results) -> None:
-    """Prepares the case in both clusters, and then injects one fault at a time."""
-    series: list[tuple[str, Cluster, Case]] = [(LEASES, leased, CASES[name]), (NO_LEASES, plain, CASES[name])]
+def run_round(name: str, number: int, cluster: Cluster, results: Results) -> None:
+    series: list[tuple[str, Case]] = [(name, CASES[name])]
     if name == "restart":
-        series.append((GRACEFUL, leased, cases.graceful_restart))
-    if number % 2:
-        series.reverse()
-    with ExitStack() as stack:
-        trials = [(label, cluster, case(cluster, stack)) for label, cluster, case in series]
-        wait_for_quiet([leased, plain], QUIET_BEFORE)
-        for label, cluster, trial in trials:
-            applied = cluster.applied()
-            # The processor is idle again after that read.
-            time.sleep(cases.POLL_INTERVAL)
-            results.seconds[name, label].append(trial())
-            wait_for_quiet([cluster], QUIET_AFTER)
-            results.entries[name, label].append(cluster.applied() - applied)
-    for cluster in (leased, plain):
+        series.insert(number % 2, (GRACEFUL, cases.graceful_restart))
+    for label, case in series:
+        with ExitStack() as stack:
+            trial = case(cluster, stack)
+            cluster.wait_for_quiet()
+            results[label].append(trial())
         cluster.wait_for_members(cluster.idle_members)
 
 
 def measure(tools: Tools, names: list[str], rounds: int) -> Results:
-    results = Results()
+    results: Results = defaultdict(list)
     with ExitStack() as stack:
-        launchers = [stack.enter_context(Programs()) for _ in range(3)]
+        launchers = [stack.enter_context(Programs()) for _ in range(2)]
         try:
             etcd = Etcd(launchers[0]) if set(names) & set(COMPARED_WITH_ETCD) else None
-            leased = Cluster(launchers[1], tools, has_leases=True)
-            plain = Cluster(launchers[2], tools, has_leases=False)
-            print(f"{rounds} rounds in secure clusters with three seeds; the lease is {cases.LEASE_SECONDS} s")
+            # The peers of the cases restart and dns hold no work, so they must ask for their leases.
+            cluster = Cluster(launchers[1], tools, peer_options=("--lease", f"{cases.LEASE_SECONDS}s"))
+            print(f"{rounds} rounds in a secure cluster with three seeds; the lease is {cases.LEASE_SECONDS} s")
             if etcd:
                 print(f"etcd {etcd.version} has three servers; its lease is {etcd.lease_seconds} s")
             for number in range(rounds):
                 for name in names:
                     if name not in WITHOUT_PROOF or number < SLOW_ROUNDS_MAX:
-                        run_round(name, number, leased, plain, results)
+                        run_round(name, number, cluster, results)
                 if etcd:
-                    results.etcd_seconds.append(etcd.time_takeover())
+                    results[ETCD].append(etcd.time_takeover())
                 print(f"round {number + 1} of {rounds} is complete", file=sys.stderr)
         except Exception:
             print(*(launcher.log_tails() for launcher in launchers), file=sys.stderr)

@@ -1,4 +1,4 @@
-"""The clusters and the cases of the takeover benchmark.
+"""The clusters and the cases of the takeover benchmark. The lease benchmark uses some of them too.
 
 A case starts the processes of one round, and returns a trial. The trial injects the fault, and returns the seconds
 until the work continues. The round's `ExitStack` stops the processes.
@@ -16,6 +16,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from monitored_nodes import HTTP_TOKEN, Node
 from processes import DEADLINE_SECONDS, ROOT, run, wait_until
@@ -26,12 +27,14 @@ LEASE_SECONDS = 10
 SHARDS = 12
 WORKERS = 3
 
-
 WORKER = (sys.executable, Path(__file__).absolute().with_name("takeover_worker.py"))
 PYTHON_PATH = str(ROOT / "clients/python")
 
 # Shorter than that of `wait_for`, because every round has several waits.
 POLL_INTERVAL = 0.02
+
+# The seconds without a new entry before a fault. A seed reuses the result of a joiner's probe for 500 ms.
+QUIET_BEFORE = 0.6
 
 Trial = Callable[[], float]
 
@@ -44,11 +47,11 @@ def fresh(prefix: str) -> str:
 
 @dataclass
 class Tools:
-    rust_leader: Path
-    go_worker: Path
-    node_worker: Path
+    rust_leader: Path = Path()
+    go_worker: Path = Path()
+    node_worker: Path = Path()
     # The image with the coterie program.
-    image: str
+    image: str = ""
 
 
 def stop(process: Process) -> None:
@@ -75,24 +78,31 @@ def wait_for_output(process: Process, text: str) -> None:
 class Cluster:
     """A secure cluster with default timeouts: three seeds, the peers of three hosts, and a peer that serves DNS."""
 
-    def __init__(self, programs: Programs, tools: Tools, has_leases: bool) -> None:
-        self.programs, self.tools = programs, tools
+    idle_members = WORKERS + 1
+
+    def __init__(
+        self,
+        programs: Programs,
+        tools: Tools | None = None,
+        seed_options: tuple[str, ...] = (),
+        peer_options: tuple[str, ...] = (),
+    ) -> None:
+        self.programs, self.tools, self.peer_options = programs, tools or Tools(), peer_options
         programs.write_seed_list(3)
         programs.run(programs.program, "keygen")
         programs.create_token("join.token", "--for", "1days", "--reusable")
         programs.write("http.token", HTTP_TOKEN)
-        lease = ("--lease", f"{LEASE_SECONDS}s") if has_leases else ()
         self.seeds = []
         for port in programs.seed_ports:
             name, http = fresh("seed"), programs.port()
-            options = ("--http", http, "--http-token", "http.token", "--data-dir", name, "--log-file", "none", *lease)
-            self.seeds.append(Node(name, "seed", {"http": http}, programs.start_node(name, "seed", port, *options)))
+            options = ("--http", http, "--http-token", "http.token", "--data-dir", name, "--log-file", "none")
+            process = programs.start_node(name, "seed", port, *options, *seed_options)
+            self.seeds.append(Node(name, "seed", {"http": http}, process))
         self.hosts = [fresh("host") for _ in range(WORKERS)]
         self.resolver = Resolver(programs.port())
-        for host in self.hosts:
-            programs.start(host, programs.program, *self.peer_arguments(host))
-        programs.start("reader", programs.program, *self.peer_arguments("reader"), "--dns", self.resolver.port)
-        self.idle_members = len(self.hosts) + 1
+        self.peers = [programs.start(host, programs.program, *self.peer_arguments(host)) for host in self.hosts]
+        reader = (*self.peer_arguments("reader"), "--dns", self.resolver.port)
+        self.peers.append(programs.start("reader", programs.program, *reader))
         for seed in self.seeds:
             wait_for(f"the members at {seed.name}", seed.member_count, self.idle_members)
 
@@ -103,11 +113,21 @@ class Cluster:
         """Returns the arguments of a host's peer, at a new address."""
         return (
             *("peer", HOST, self.programs.port(), "--messages", 0, "--log-file", "none", "--token-file", "join.token"),
-            *("--socket", self.socket(host), "--state-dir", f"{host}.state"),
+            *("--socket", self.socket(host), "--state-dir", f"{host}.state", *self.peer_options),
         )
 
     def applied(self) -> int:
         return max(int(seed.metrics()["coterie_applied"]) for seed in self.seeds)
+
+    def wait_for_quiet(self) -> None:
+        def is_quiet() -> bool:
+            before = self.applied()
+            time.sleep(QUIET_BEFORE)
+            return before == self.applied()
+
+        wait_until(f"{QUIET_BEFORE} s without a Raft entry", is_quiet, interval=0)
+        # The processor is idle again after that read.
+        time.sleep(POLL_INTERVAL)
 
     def wait_for_members(self, count: int) -> None:
         wait_until(f"{count} members", lambda: self.seeds[0].member_count() == count, interval=POLL_INTERVAL)
@@ -277,34 +297,46 @@ def stopped_dns(cluster: Cluster, stack: ExitStack) -> Trial:
 
 
 class Etcd:
-    """Three servers with default settings."""
+    """Three servers, with default settings unless `options` changes them."""
 
-    def __init__(self, programs: Programs) -> None:
-        self.programs = programs
-        self.ports = [programs.port() for _ in range(3)]
-        peers = [f"http://{HOST}:{programs.port()}" for _ in self.ports]
+    def __init__(self, programs: Programs, host: str = HOST, options: tuple[object, ...] = ()) -> None:
+        self.programs, self.host = programs, host
+        self.ports = [programs.port(host) for _ in range(3)]
+        peers = [f"http://{host}:{programs.port(host)}" for _ in self.ports]
         members = ",".join(f"etcd-{index}={peer}" for index, peer in enumerate(peers))
+        self.servers = []
         for index, (port, peer) in enumerate(zip(self.ports, peers, strict=True)):
-            client = f"http://{HOST}:{port}"
-            programs.start(
+            client = f"http://{host}:{port}"
+            server = programs.start(
                 f"etcd-{index}",
-                *("etcd", "--name", f"etcd-{index}", "--initial-cluster", members),
+                *("etcd", "--name", f"etcd-{index}", "--initial-cluster", members, *options),
                 *("--listen-client-urls", client, "--advertise-client-urls", client),
                 *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
             )
-        wait_for("etcd's leader", lambda: self._leader_port() is not None)
-        self.version: str = request(self.ports[0], "GET", "/version").json()["etcdserver"]
-        self.lease_seconds = int(request(self.ports[0], "POST", "/v3/lease/grant", {"TTL": 1}).json()["TTL"])
+            self.servers.append(server)
+        port = self.ports[self.raft_leader()]
+        self.version: str = request(port, "GET", "/version", host=host).json()["etcdserver"]
+        # etcd raises the time to its minimum.
+        self.lease_seconds = int(request(port, "POST", "/v3/lease/grant", {"TTL": 1}, host=host).json()["TTL"])
 
-    def _leader_port(self) -> int | None:
-        statuses = ((port, request(port, "POST", "/v3/maintenance/status", {}).json()) for port in self.ports)
-        return next((port for port, status in statuses if status.get("leader") == status["header"]["member_id"]), None)
+    def raft_leader(self) -> int:
+        """Waits until all servers name the same leader, and returns its index."""
+        statuses: list[Any] = []
+
+        def do_agree() -> bool:
+            path = "/v3/maintenance/status"
+            statuses[:] = [request(port, "POST", path, {}, host=self.host).json() for port in self.ports]
+            return all("leader" in status and status["leader"] == statuses[0]["leader"] for status in statuses)
+
+        wait_for("etcd's leader", do_agree)
+        return [status["header"]["member_id"] for status in statuses].index(statuses[0]["leader"])
 
     def time_takeover(self) -> float:
         """Runs one round. The candidates use the Raft leader, which answers soonest."""
         with ExitStack() as stack:
             store = new_store(stack)
-            command = (*WORKER, "etcd", store.port, fresh("election"), wait_until("etcd's leader", self._leader_port))
+            server = f"{self.host}:{self.ports[self.raft_leader()]}"
+            command = (*WORKER, "etcd", store.port, fresh("election"), server, self.lease_seconds)
             leader = start(self.programs, stack, "candidate", *command, PYTHONPATH=PYTHON_PATH)
             held = store.wait_for("the first leader", bool)
             wait_for_output(start(self.programs, stack, "candidate", *command, PYTHONPATH=PYTHON_PATH), "waiting")

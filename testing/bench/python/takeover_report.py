@@ -1,15 +1,14 @@
 """The results of the takeover benchmark, and their comparison with its targets."""
 
 from collections import defaultdict
-from statistics import mean, median
+from statistics import median
 
 RATIO_MAX = 2
 ETCD_FACTOR_MIN = 100
 
-# The series of a case.
-LEASES = "leases"
-NO_LEASES = "no leases"
+# The series that are measured only for a comparison.
 GRACEFUL = "graceful"
+ETCD = "etcd"
 
 TITLES = {
     "rust": "A Rust leader",
@@ -27,70 +26,51 @@ TITLES = {
 WITHOUT_PROOF = ("stopped", "dns", "stopped-dns")
 COMPARED_WITH_ETCD = ("rust", "lead", "go")
 
-
-class Results:
-    """The values of each round. The keys are a case and a series."""
-
-    def __init__(self) -> None:
-        self.seconds: dict[tuple[str, str], list[float]] = defaultdict(list)
-        self.entries: dict[tuple[str, str], list[int]] = defaultdict(list)
-        self.etcd_seconds: list[float] = []
+# The seconds of each round, by the name of a case or of another series.
+Results = defaultdict[str, list[float]]
 
 
 class Report:
-    def __init__(self, results: Results) -> None:
+    def __init__(self, seconds: Results) -> None:
         self.lines: list[str] = []
         self.are_targets_met = True
-        seconds, entries = results.seconds, results.entries
-        cases = [case for case in TITLES if (case, LEASES) in seconds]
-        crashes = [case for case in cases if case not in WITHOUT_PROOF]
+        cases = [case for case in TITLES if case in seconds]
 
-        if takeovers := [case for case in crashes if case != "restart"]:
-            self._heading("kill -9 until the successor works, ms", "without leases", "ratio", "at most")
-        for case in takeovers:
-            self._compare(case, seconds[case, LEASES], seconds[case, NO_LEASES])
+        takeovers = [case for case in cases if case not in (*WITHOUT_PROOF, "restart")]
+        self._list("kill -9 until the successor works, ms", takeovers, seconds)
 
         if against_etcd := [case for case in cases if case in COMPARED_WITH_ETCD]:
             self._heading("The same against etcd, ms", "etcd", "sooner", "at least")
         for case in against_etcd:
-            factor = median(results.etcd_seconds) / median(seconds[case, LEASES])
-            columns = _times(seconds[case, LEASES]) + _times(results.etcd_seconds)
-            self._row(case, columns, factor, ETCD_FACTOR_MIN, factor >= ETCD_FACTOR_MIN)
+            factor = median(seconds[ETCD]) / median(seconds[case])
+            self._row(case, seconds[case], seconds[ETCD], factor, ETCD_FACTOR_MIN, factor >= ETCD_FACTOR_MIN)
 
         if {"rust", "go"} <= set(cases):
             self._heading("The same against a member, ms", "a Rust leader", "ratio", "at most")
-            self._compare("go", seconds["go", LEASES], seconds["rust", LEASES])
+            self._compare("go", seconds["go"], seconds["rust"])
 
         if "restart" in cases:
             self._heading("Start after kill -9 until DNS, ms", "graceful restart", "ratio", "at most")
-            self._compare("restart", seconds["restart", LEASES], seconds["restart", GRACEFUL])
+            self._compare("restart", seconds["restart"], seconds[GRACEFUL])
 
-        if crashes:
-            self._heading("Raft entries per crash", "without leases", "ratio", "at most", "mean")
-        for case in crashes:
-            counts, reference = entries[case, LEASES], entries[case, NO_LEASES]
-            columns = "".join(f"{mean(values):9.1f}{max(values):9}" for values in (counts, reference))
-            self._row(case, columns, mean(counts) / mean(reference), 1, mean(counts) <= mean(reference))
+        self._list("Without a proof of the exit, ms", [case for case in cases if case in WITHOUT_PROOF], seconds)
 
-        if unproved := [case for case in cases if case in WITHOUT_PROOF]:
-            self._heading("Without a proof of the exit, ms", "without leases", "", "")
-        for case in unproved:
-            self.lines.append(f"{TITLES[case]:38}{_times(seconds[case, LEASES])}{_times(seconds[case, NO_LEASES])}")
+    def _list(self, title: str, cases: list[str], seconds: Results) -> None:
+        if cases:
+            self.lines += ["", f"{title:38}   median  maximum"]
+        self.lines += [f"{TITLES[case]:38}{_times(seconds[case])}" for case in cases]
 
-    def _heading(self, title: str, reference: str, ratio: str, bound: str, middle: str = "median") -> None:
-        self.lines += [
-            "",
-            f"{'':38}{'with leases':>18}{reference:>18}",
-            f"{title:38}{f'{middle:>9}  maximum' * 2}{ratio:>9}{bound:>10}".rstrip(),
-        ]
+    def _heading(self, title: str, reference: str, ratio: str, bound: str) -> None:
+        self.lines += ["", f"{'':56}{reference:>18}", f"{title:38}{'   median  maximum' * 2}{ratio:>9}{bound:>10}"]
 
     def _compare(self, case: str, seconds: list[float], reference: list[float]) -> None:
         ratio = median(seconds) / median(reference)
-        self._row(case, _times(seconds) + _times(reference), ratio, RATIO_MAX, ratio <= RATIO_MAX)
+        self._row(case, seconds, reference, ratio, RATIO_MAX, ratio <= RATIO_MAX)
 
-    def _row(self, case: str, columns: str, ratio: float, bound: int, is_met: bool) -> None:
+    def _row(self, case: str, own: list[float], reference: list[float], ratio: float, bound: int, is_met: bool) -> None:
         self.are_targets_met &= is_met
-        self.lines.append(f"{TITLES[case]:38}{columns}{ratio:9.2f}{bound:10}  {'met' if is_met else 'MISSED'}")
+        verdict = "met" if is_met else "MISSED"
+        self.lines.append(f"{TITLES[case]:38}{_times(own)}{_times(reference)}{ratio:9.2f}{bound:10}  {verdict}")
 
 
 def _times(seconds: list[float]) -> str:

@@ -2,29 +2,23 @@
 
     takeover_worker.py leader STORE_PORT ELECTION
     takeover_worker.py shards STORE_PORT GROUP SHARDS
-    takeover_worker.py etcd   STORE_PORT ELECTION ETCD_PORT
+    takeover_worker.py etcd   STORE_PORT ELECTION HOST:PORT TTL
 
 A Coterie member reads the same files and variables as coterie/examples/leader.rs.
 """
 
-import base64
-import http.client
-import json
 import os
 import signal
 import socket
 import sys
 import threading
-import time
 from pathlib import Path
-from typing import Any
+
+from lease_worker import win_in_etcd
 
 import coterie
 
 HOST = "127.0.0.1"
-
-# etcd's Go client aims at three. With two, less of the lease remains at a fault, which favours etcd.
-RENEWALS_PER_LEASE = 2
 
 
 def write(store: int, token: int, suffix: str = "") -> None:
@@ -57,24 +51,8 @@ def own_shards(store: int, group: str, shards: str) -> None:
             threading.Thread(target=work, args=(shard,), daemon=True).start()
 
 
-def lead_in_etcd(store: int, election: str, port: str) -> None:
-    def call(path: str, **body: object) -> Any:
-        connection = http.client.HTTPConnection(HOST, int(port))
-        connection.request("POST", f"/v3/{path}", json.dumps(body))
-        return json.load(connection.getresponse())
-
-    def keep_alive() -> None:
-        while True:
-            time.sleep(int(lease["TTL"]) / RENEWALS_PER_LEASE)
-            call("lease/keepalive", ID=lease["ID"])
-
-    # etcd raises the time to its minimum.
-    lease = call("lease/grant", TTL=1)
-    threading.Thread(target=keep_alive, daemon=True).start()
-    print(f"waiting with a lease of {lease['TTL']} s", flush=True)
-    won = call("election/campaign", name=base64.b64encode(election.encode()).decode(), lease=lease["ID"])
-    # The revision of the leader's key is etcd's fencing token.
-    write(store, int(won["leader"]["rev"]))
+def lead_in_etcd(store: int, election: str, server: str, ttl: str) -> None:
+    write(store, win_in_etcd(election, server, int(ttl)))
     signal.pause()
 
 

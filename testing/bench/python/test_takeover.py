@@ -4,11 +4,12 @@ import socket
 import struct
 import time
 import unittest
+from collections import defaultdict
 from contextlib import closing
 
 from programs import HOST
 from takeover_probes import SRV, OverlapError, Store, srv_ports, srv_query
-from takeover_report import GRACEFUL, LEASES, NO_LEASES, Report, Results
+from takeover_report import ETCD, GRACEFUL, Report, Results
 
 
 class StoreTest(unittest.TestCase):
@@ -63,12 +64,9 @@ class DnsTest(unittest.TestCase):
 class ReportTest(unittest.TestCase):
     def setUp(self) -> None:
         """Makes results that meet every target."""
-        self.results = Results()
-        self.results.etcd_seconds = [2.0]
-        for case in ("rust", "python", "restart", "stopped"):
-            for series in (LEASES, NO_LEASES, GRACEFUL):
-                self.results.seconds[case, series] = [0.015]
-                self.results.entries[case, series] = [1, 1]
+        self.results: Results = defaultdict(list, {ETCD: [2.0]})
+        for series in ("rust", "python", "restart", "stopped", GRACEFUL):
+            self.results[series] = [0.015]
 
     def missed(self) -> list[str]:
         report = Report(self.results)
@@ -77,36 +75,24 @@ class ReportTest(unittest.TestCase):
         return rows
 
     def test_slow_round_shows_only_in_the_maximum(self) -> None:
-        self.results.seconds["rust", LEASES] = [0.015, 0.015, 10.8]
+        self.results["rust"] = [0.015, 0.015, 10.8]
         self.assertEqual(self.missed(), [])
         self.assertIn("15.0  10800.0", "\n".join(Report(self.results).lines))
 
-    def test_over_twice_the_time_misses(self) -> None:
-        self.results.seconds["python", LEASES] = [0.03]
-        self.assertEqual(self.missed(), [])
-        self.results.seconds["python", LEASES] = [0.031]
-        self.assertEqual(self.missed(), ["A Python leader"])
-
     def test_etcd_bounds_only_its_cases(self) -> None:
-        self.results.etcd_seconds = [1.4]
+        self.results[ETCD] = [1.4]
         self.assertEqual(self.missed(), ["A Rust leader"])
 
     def test_client_is_compared_with_a_member(self) -> None:
-        for series in (LEASES, NO_LEASES):
-            self.results.seconds["go", series], self.results.entries["go", series] = [0.015], [1]
+        self.results["go"] = [0.015]
         self.assertEqual(self.missed(), [])
-        self.results.seconds["rust", LEASES] = [0.007]
+        self.results["rust"] = [0.007]
         self.assertEqual(self.missed(), ["A Go client"])
 
     def test_restart_is_compared_with_a_graceful_one(self) -> None:
-        self.results.seconds["restart", GRACEFUL] = [0.007]
+        self.results[GRACEFUL] = [0.007]
         self.assertEqual(self.missed(), ["A restarted peer"])
 
-    def test_one_further_entry_misses(self) -> None:
-        self.results.entries["rust", LEASES] = [1, 2]
-        self.assertEqual(self.missed(), ["A Rust leader"])
-
     def test_stopped_leader_has_no_target(self) -> None:
-        self.results.seconds["stopped", LEASES] = [10.8]
-        self.results.entries["stopped", LEASES] = [2]
+        self.results["stopped"] = [10.8]
         self.assertEqual(self.missed(), [])

@@ -63,7 +63,9 @@ pub(super) struct CrowdArgs {
 
 pub(super) fn run(args: &CrowdArgs) -> Result<(), Failure> {
     let peer_args = vec!["--messages".to_owned(), "0".to_owned()];
-    let layout = Layout { peer_args, ..measured::layout(SEEDS, args.peers)? };
+    // A pause tolerance would hide the wrong removals that this benchmark looks for.
+    let seed_args = vec![crate::nodes::NO_TOLERANCE.to_owned()];
+    let layout = Layout { seed_args, peer_args, ..measured::layout(SEEDS, args.peers)? };
     with_cluster(args.dir.as_deref(), layout, |cluster| {
         Crowd { cluster, events: Vec::new(), victim: None }.measure(args)
     })

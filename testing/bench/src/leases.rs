@@ -1,4 +1,4 @@
-//! The option that runs a benchmark in a cluster with leases.
+//! The option that runs a benchmark in a cluster in which every member holds a lease.
 
 use std::time::Duration;
 
@@ -13,14 +13,19 @@ use crate::logs;
 /// The command-line option `--lease`.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct LeaseArgs {
-    /// Run the seeds with leases of this duration, such as 10s. Each kill of a peer then adds that time to the run
+    /// Let every member hold a lease of this length, such as 10s. Each kill of a peer then adds that time to the run
     #[arg(long, value_name = "DURATION", value_parser = parse_lease)]
     lease: Option<Duration>,
 }
 
 impl LeaseArgs {
-    /// Returns the arguments for the seeds.
-    pub(crate) fn seed_args(self) -> Vec<String> {
+    /// Returns whether every member asks for a lease.
+    pub(crate) fn is_wanted(self) -> bool {
+        self.lease.is_some()
+    }
+
+    /// Returns the arguments for the seeds, which set the length, and for the peers, which ask for a lease.
+    pub(crate) fn node_args(self) -> Vec<String> {
         self.lease.iter().map(|lease| format!("--lease={}ms", lease.as_millis())).collect()
     }
 
@@ -30,7 +35,7 @@ impl LeaseArgs {
     }
 
     /// Waits until the lease of the killed peer at `dead` has ended and the seeds have removed it. The next round then
-    /// starts from the same cluster as without leases.
+    /// starts from the same cluster as without this option.
     pub(crate) fn wait_for_removal(self, cluster: &mut Cluster, dead: Address) -> Result<(), Failure> {
         let Some(lease) = self.lease else { return Ok(()) };
         let is_removed =

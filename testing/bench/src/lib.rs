@@ -226,8 +226,10 @@ enum Benchmark {
     #[cfg(target_os = "linux")]
     #[command(hide = true, subcommand)]
     BroadcastMember(broadcast::Member),
-    /// Measure the takeover after a crash with leases, for each kind of client and beside etcd
+    /// Measure the takeover after a crash, for each kind of client and beside etcd
     Takeover(ScriptArgs),
+    /// Compare the takeover from a dead host with etcd's, and the costs of leases with those in 0.5.0; needs root
+    Lease(ScriptArgs),
     /// Measure the takeover and the discovery after the same faults in Consul
     ConsulFailover(ScriptArgs),
     /// Compare the memory, bytes and CPU of changes of health with Consul's
@@ -257,7 +259,9 @@ impl Benchmark {
             Benchmark::Instructions(_) | Benchmark::Memory(_) | Benchmark::ConsulFailover(_) => false,
             Benchmark::Backend(_) | Benchmark::Candidate(_) | Benchmark::Hold(_) => false,
             Benchmark::LightMembers(_) | Benchmark::Worker(_) => false,
-            Benchmark::Takeover(args) | Benchmark::Health(args) => !args.asks_for_help(),
+            Benchmark::Takeover(args) | Benchmark::Lease(args) | Benchmark::Health(args) => {
+                !args.asks_for_help()
+            }
             Benchmark::Reads(args) | Benchmark::PythonPackage(args) => !args.asks_for_help(),
             #[cfg(target_os = "linux")]
             Benchmark::BroadcastMember(_) => false,
@@ -325,6 +329,7 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         #[cfg(target_os = "linux")]
         Benchmark::BroadcastMember(member) => member.run(),
         Benchmark::Takeover(args) => args.run("takeover.py", program),
+        Benchmark::Lease(args) => args.run("lease.py", program),
         Benchmark::ConsulFailover(args) => args.run("consul_failover.py", program),
         Benchmark::Health(args) => args.run("health.py", program),
         Benchmark::Reads(args) => args.run("reads.py", program),

@@ -10,6 +10,9 @@ use coterie_local_cluster::{Cluster, Directory, Layout, TimesArgs};
 use crate::fault::reap;
 use crate::in_directory;
 
+/// The option with which the seeds remove a silent member as soon as their probes have failed.
+pub(crate) const NO_TOLERANCE: &str = "--pause-tolerance=0s";
+
 /// Prepares a cluster in the requested or a temporary directory, calls `measure`, and then stops all nodes.
 pub(crate) fn with_cluster<T>(
     requested: Option<&Path>,
@@ -24,9 +27,10 @@ pub(crate) fn with_cluster<T>(
     })
 }
 
-/// Returns the arguments for peers that generate no broadcasts.
+/// Returns the arguments for peers that generate no broadcasts. They ask for a lease if `times` sets a length.
 pub(crate) fn quiet_peer_args(times: TimesArgs) -> Vec<String> {
-    [times.for_peers(), vec!["--messages=0".to_owned()]].concat()
+    let lease = times.for_seeds().into_iter().skip_while(|arg| arg != "--lease").take(2);
+    times.for_peers().into_iter().chain(lease).chain(["--messages=0".to_owned()]).collect()
 }
 
 /// Replaces the killed or paused process of node `index` with a new one.

@@ -111,6 +111,7 @@ impl StubMembers {
             seeds,
             links,
             reads_services: true,
+            wants_lease: false,
             clock,
             auth: coterie_common::net::Authenticator::default(),
             token: None,

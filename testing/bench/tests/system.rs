@@ -24,7 +24,7 @@ fn missing_program_is_named() {
 #[test]
 fn each_script_is_listed_and_gets_its_arguments() {
     let list = text_results(&["--help"]);
-    for name in ["takeover", "consul-failover", "health", "reads", "python-package"] {
+    for name in ["takeover", "lease", "consul-failover", "health", "reads", "python-package"] {
         assert!(list.contains(&format!("\n  {name} ")), "{list}");
         let help = text_results(&[name, "--help"]);
         assert!(help.starts_with(&format!("usage: cargo benchmark {name} ")), "{help}");

@@ -22,8 +22,8 @@ const PEERS: usize = 3;
 /// The time of the first fault in milliseconds. By then all campaigns are committed.
 pub(crate) const AT: u64 = 3_000;
 
-/// Returns a plan without leases in which peers 0, 1 and 2 campaign in this order, and `faults` follow.
-pub(crate) fn fenced(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
+/// Returns a plan with the default lease in which peers 0, 1 and 2 campaign in this order, and `faults` follow.
+pub(crate) fn with_default_lease(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
     let campaigns = (0..PEERS).map(|peer| (2_000 + 200 * peer as u64, Fault::Campaign(peer, 0)));
     let faults: Vec<_> = campaigns.chain(faults).collect();
     let last = faults.iter().map(|(at, _)| *at).max().unwrap();
@@ -35,9 +35,9 @@ pub(crate) fn fenced(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
     )
 }
 
-/// Returns the plan of [`fenced`] with leases.
-pub(crate) fn exclusive(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
-    let mut plan = fenced(faults);
+/// Returns the plan of [`with_default_lease`] with a short lease.
+pub(crate) fn with_short_lease(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
+    let mut plan = with_default_lease(faults);
     plan.swarm.lease = LEASE;
     plan
 }
@@ -67,12 +67,13 @@ fn long_pause(peer: usize) -> [(u64, Fault); 2] {
 /// Neither the new campaign of the former leader nor a change of its tags displaces its successor.
 #[test]
 fn candidates_lead_in_commit_order() {
-    let plan = fenced([
+    let plan = with_short_lease([
         (AT, Fault::Resign(0, 0)),
         (AT + 200, Fault::Campaign(0, 0)),
         (AT + 300, Fault::SetTags(0)),
         (AT + 400, Fault::Resign(1, 0)),
         (AT + 600, Fault::Kill(Host::Peer(2))),
+        (AT + 2_000, Fault::SetTags(1)),
     ]);
     assert_eq!(leaders(&plan).0, [0, 1, 2, 0]);
     assert_found(&plan, InjectedBug::LatestCampaignLeads, "leaders_agree", "but the log has");
@@ -81,7 +82,7 @@ fn candidates_lead_in_commit_order() {
 /// The peer still knows its resigned campaign as the leader when it campaigns again.
 #[test]
 fn new_campaign_does_not_inherit_the_leadership() {
-    let plan = fenced([(AT, Fault::Resign(0, 0)), (AT, Fault::Campaign(0, 0))]);
+    let plan = with_default_lease([(AT, Fault::Resign(0, 0)), (AT, Fault::Campaign(0, 0))]);
     assert_eq!(leaders(&plan).0, [0, 1]);
     assert_found(&plan, InjectedBug::CampaignNumbersIgnored, "leaders_agree", "of an earlier campaign");
 }
@@ -89,7 +90,11 @@ fn new_campaign_does_not_inherit_the_leadership() {
 /// Both campaigns start before the peer has joined, so both are due in its first update.
 #[test]
 fn two_campaigns_of_one_member_get_rising_tokens() {
-    let plan = fenced([(0, Fault::Campaign(0, 0)), (0, Fault::Campaign(0, 0)), (AT, Fault::Resign(0, 0))]);
+    let plan = with_default_lease([
+        (0, Fault::Campaign(0, 0)),
+        (0, Fault::Campaign(0, 0)),
+        (AT, Fault::Resign(0, 0)),
+    ]);
     assert_eq!(leaders(&plan).0, [0, 0]);
     // The registry raises the token of a member that sends both in one update.
     run(&Plan { injected_bug: Some(InjectedBug::CampaignsShareToken), ..plan.clone() }, Some("leader_order"))
@@ -99,8 +104,8 @@ fn two_campaigns_of_one_member_get_rising_tokens() {
 /// The leader rejoins after its removal, and must not lead on its former identity (curator#1211).
 #[test]
 fn paused_leader_does_not_lead_after_it_resumes() {
-    assert_eq!(leaders(&fenced(long_pause(0))).0, [0, 1]);
-    let plan = exclusive(long_pause(0));
+    assert_eq!(leaders(&with_default_lease(long_pause(0))).0, [0], "the default lease covers the pause");
+    let plan = with_short_lease(long_pause(0));
     let (order, marks) = leaders(&plan);
     assert_eq!((order, marks.get("campaigns_lost_lease_lapsed")), (vec![0, 1], 1));
     assert_overlap(&plan, InjectedBug::LeadershipIgnoresLease);
@@ -109,14 +114,14 @@ fn paused_leader_does_not_lead_after_it_resumes() {
 /// The announcement that peer 1 leads waits in its socket while its lease runs out (etcd#11456).
 #[test]
 fn candidate_whose_lease_lapsed_while_waiting_does_not_lead() {
-    let plan = exclusive(long_pause(1).into_iter().chain([(AT + 10, Fault::Resign(0, 0))]));
+    let plan = with_short_lease(long_pause(1).into_iter().chain([(AT + 10, Fault::Resign(0, 0))]));
     assert_eq!(leaders(&plan).0, [0, 2]);
 }
 
 /// The successor learns of the resignation before the slow leader gets the confirmation (kubernetes#139991).
 #[test]
 fn leader_stops_before_it_resigns() {
-    let plan = exclusive([(AT, Fault::Slow(Host::Peer(0), 50 * MS)), (AT + 100, Fault::Resign(0, 0))]);
+    let plan = with_short_lease([(AT, Fault::Slow(Host::Peer(0), 50 * MS)), (AT + 100, Fault::Resign(0, 0))]);
     assert_eq!(leaders(&plan).0, [0, 1]);
     assert_overlap(&plan, InjectedBug::ResignsBeforeStopping);
 }
@@ -124,7 +129,8 @@ fn leader_stops_before_it_resigns() {
 #[test]
 fn resignation_without_a_quorum_is_retried() {
     let restarts = (0..SEEDS).map(|seed| (AT + 1_000, Fault::Start(Host::Seed(seed))));
-    let plan = fenced(restarts.chain([(AT, Fault::KillAllSeeds), (AT + 10, Fault::Resign(0, 0))]));
+    let plan =
+        with_default_lease(restarts.chain([(AT, Fault::KillAllSeeds), (AT + 10, Fault::Resign(0, 0))]));
     assert_eq!(leaders(&plan).0, [0, 1]);
     assert_found(&plan, InjectedBug::ResignationsDropped, "leaders_elected", "is not confirmed");
 }
@@ -132,14 +138,14 @@ fn resignation_without_a_quorum_is_retried() {
 /// The two oldest candidates leave together (akka/akka-core#27488).
 #[test]
 fn oldest_candidates_leave_together() {
-    assert_eq!(leaders(&exclusive([(AT, Fault::Leave(0)), (AT, Fault::Leave(1))])).0, [0, 2]);
+    assert_eq!(leaders(&with_short_lease([(AT, Fault::Leave(0)), (AT, Fault::Leave(1))])).0, [0, 2]);
 }
 
 /// The leader restarts at its address before the seeds have removed it (akka/akka-core#20942).
 #[test]
 fn restarted_leader_queues_behind_the_others() {
     let restart = [(AT, Fault::Kill(Host::Peer(0))), (AT + 1, Fault::Start(Host::Peer(0)))];
-    for plan in [fenced(restart.clone()), exclusive(restart)] {
+    for plan in [with_default_lease(restart.clone()), with_short_lease(restart)] {
         assert_eq!(leaders(&plan).0, [0, 1]);
     }
 }
@@ -147,14 +153,15 @@ fn restarted_leader_queues_behind_the_others() {
 #[test]
 fn forged_resets_do_not_overlap_two_leaders() {
     let others = (0..SEEDS).map(Host::Seed).chain((1..PEERS).map(Host::Peer)).collect();
-    let plan = exclusive([(AT, Fault::Firewall(0, Firewall::ResetsAll, others)), (AT + 2_000, Fault::Heal)]);
+    let plan =
+        with_short_lease([(AT, Fault::Firewall(0, Firewall::ResetsAll, others)), (AT + 2_000, Fault::Heal)]);
     assert_eq!(leaders(&plan).0, [0, 1]);
     assert_overlap(&plan, InjectedBug::RefusalsEndLeases);
 }
 
 #[test]
 fn leader_outlasts_restarts_and_changes_of_seeds() {
-    let plan = exclusive([
+    let plan = with_short_lease([
         (AT, Fault::Kill(Host::Seed(0))),
         (AT + 200, Fault::Start(Host::Seed(0))),
         (AT + 2_000, Fault::AddSeed(SEEDS)),
@@ -167,15 +174,16 @@ fn leader_outlasts_restarts_and_changes_of_seeds() {
 
 #[test]
 fn recovery_ends_the_leadership() {
-    let (order, marks) = leaders(&fenced([(AT, Fault::ForceNewCluster)]));
-    assert_eq!((order.len(), marks.get("campaigns_lost_cluster_changed")), (2, 1));
+    let (order, marks) = leaders(&with_default_lease([(AT, Fault::ForceNewCluster)]));
+    assert_eq!((order.len(), marks.get("campaigns_lost_lease_lapsed")), (2, 1));
 }
 
 /// The leader is cut off, so only the end of its lease stops it. The lease outlasts the time that the other peers take
 /// to follow the recovered cluster.
 #[test]
 fn recovery_waits_for_the_lease_of_the_leader() {
-    let mut plan = fenced([(AT, cut_off(0)), (AT, Fault::ForceNewCluster), (AT + 25_000, Fault::Heal)]);
+    let mut plan =
+        with_default_lease([(AT, cut_off(0)), (AT, Fault::ForceNewCluster), (AT + 25_000, Fault::Heal)]);
     plan.swarm.lease = 20 * LEASE;
     let (order, marks) = leaders(&plan);
     assert_eq!((order.len(), marks.get("clusters_recovered")), (2, 1));
@@ -185,7 +193,7 @@ fn recovery_waits_for_the_lease_of_the_leader() {
 /// The restore discards a resignation and a campaign, but no change of the view.
 #[test]
 fn elections_converge_after_a_restore_of_all_seeds() {
-    let (order, marks) = leaders(&fenced([
+    let (order, marks) = leaders(&with_default_lease([
         (AT, Fault::BackUpSeeds),
         (AT + 200, Fault::Resign(0, 0)),
         (AT + 400, Fault::Campaign(2, 1)),

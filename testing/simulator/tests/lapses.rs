@@ -1,4 +1,4 @@
-//! The seeds end the campaigns of a leader that has long had no lease, and of no other.
+//! The seeds end the campaigns of a leader that has no lease, and of no other.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::fault::Fault;
 use coterie_simulator::plan::injected_bug::InjectedBug;
 
-use crate::elections::{AT, exclusive, fenced, leaders};
+use crate::elections::{AT, leaders, with_short_lease};
 use crate::scenario::{SEEDS, assert_found};
 
 /// A time in milliseconds that exceeds the seeds' wait for a member without a lease, also after their start.
@@ -19,7 +19,7 @@ fn cut_outgoing(peer: usize, seeds: usize) -> Fault {
 /// The former leader stays a member, and campaigns again after the cut.
 #[test]
 fn leader_that_cannot_open_connections_is_replaced() {
-    let plan = exclusive([(AT, cut_outgoing(0, SEEDS))]);
+    let plan = with_short_lease([(AT, cut_outgoing(0, SEEDS))]);
     let (order, marks) = leaders(&plan);
     assert_eq!((order, marks.get("rejoins")), (vec![0, 1], 0));
     assert!(marks.get("campaigns_ended") > 0);
@@ -28,14 +28,14 @@ fn leader_that_cannot_open_connections_is_replaced() {
 
 #[test]
 fn waiting_candidate_that_cannot_open_connections_is_skipped() {
-    let plan = exclusive([(AT, cut_outgoing(1, SEEDS)), (AT + 100, Fault::Resign(0, 0))]);
+    let plan = with_short_lease([(AT, cut_outgoing(1, SEEDS)), (AT + 100, Fault::Resign(0, 0))]);
     assert_eq!(leaders(&plan).0, [0, 2]);
 }
 
 /// The removal of a seed ends the lease of peer 1 early, so the peer does not know that the seeds then end its campaigns.
 #[test]
 fn campaigns_that_are_sent_again_get_rising_tokens() {
-    let plan = exclusive([
+    let plan = with_short_lease([
         (AT, Fault::Campaign(1, 0)),
         (AT + 200, Fault::CutOutgoing(1, vec![Host::Seed(2)])),
         (AT + 1_500, Fault::RemoveSeed(1)),
@@ -54,7 +54,8 @@ fn campaigns_that_are_sent_again_get_rising_tokens() {
 #[test]
 fn leader_with_a_lease_keeps_its_campaign() {
     for seed in 0..SEEDS {
-        let plan = exclusive([(AT, Fault::CutOutgoing(0, vec![Host::Seed(seed)])), (AT + LONG, Fault::Heal)]);
+        let plan =
+            with_short_lease([(AT, Fault::CutOutgoing(0, vec![Host::Seed(seed)])), (AT + LONG, Fault::Heal)]);
         let (order, marks) = leaders(&plan);
         assert_eq!((order, marks.get("campaigns_ended")), (vec![0], 0));
         assert_found(&plan, InjectedBug::LapsesIgnoreLeases, "lapses", "of its lease left");
@@ -73,20 +74,8 @@ fn outage_of_the_seeds_ends_no_campaign() {
     for outage in outages {
         let starts = seeds().map(|seed| (AT + LONG, Fault::Start(seed)));
         let end = [(AT + LONG + 500, Fault::DeposeLeader), (AT + 2 * LONG, Fault::Heal)];
-        let plan = exclusive(outage.into_iter().map(|fault| (AT, fault)).chain(starts).chain(end));
+        let plan = with_short_lease(outage.into_iter().map(|fault| (AT, fault)).chain(starts).chain(end));
         assert_eq!(leaders(&plan).1.get("campaigns_ended"), 0);
         assert_found(&plan, InjectedBug::LapsesIgnoreOutages, "lapses", "has reached all seeds");
-    }
-}
-
-/// Without leases the leader still leads.
-#[test]
-fn campaigns_end_only_with_leases() {
-    let faults = [(AT, cut_outgoing(0, SEEDS)), (AT + LONG, Fault::Heal)];
-    let restarts = (0..SEEDS).map(|seed| (AT, Fault::Start(Host::Seed(seed))));
-    let disable = [(AT, Fault::SetLease(Duration::ZERO)), (AT, Fault::KillAllSeeds)];
-    let disabled = exclusive(disable.into_iter().chain(restarts).chain(faults.clone()));
-    for plan in [fenced(faults), disabled] {
-        assert_eq!(leaders(&plan).1.get("campaigns_ended"), 0);
     }
 }

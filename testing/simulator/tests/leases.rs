@@ -76,7 +76,7 @@ fn revocation_that_keeps_the_token_waits_for_the_lease() {
     assert_lease_holds(plan, "revoked_peers_rejected", InjectedBug::RevocationsIgnoreLeases, "a revocation");
 }
 
-/// Leases are enabled after the seeds' last snapshot. The seeds then restart without `--lease` and cut off from each
+/// The member becomes a holder after the seeds' last snapshot. The seeds then restart without `--lease` and cut off from each
 /// other, so they know the member but not its lease when the revocation arrives.
 #[test]
 fn revocation_waits_for_a_lease_of_an_earlier_run() {
@@ -88,10 +88,11 @@ fn revocation_waits_for_a_lease_of_an_earlier_run() {
     let mut plan = plan(restart(Duration::ZERO).chain(partitions).chain([Fault::Revoke(1)]));
     let fill_snapshot = (0..20).map(|change| (1_500 + 50 * change, Fault::SetTags(0)));
     plan.faults.extend(fill_snapshot.chain(restart(LEASE).map(|fault| (2_500, fault))));
+    plan.faults.push((2_500, Fault::RequestLease(1)));
     plan.faults.push((AT + 600, Fault::Heal));
     plan.swarm.lease = Duration::ZERO;
     plan.swarm.is_secure = true;
-    assert_lease_holds(plan, "leases_disabled", InjectedBug::ReadsSkipTheLeader, "a revocation");
+    assert_lease_holds(plan, "leases_unset", InjectedBug::ReadsSkipTheLeader, "a revocation");
 }
 
 /// A restarted seed must honour the longer grants of its earlier run.
@@ -117,32 +118,20 @@ fn time_to_remove(lease: Duration) -> Duration {
     Duration::from_secs_f64((first.get().unwrap() - AT as f64) / 1e3)
 }
 
-/// The leader repeats a ballot that a lease blocks eight times per lease, so the removal may come an eighth of a lease
-/// late.
 #[test]
-fn killed_member_is_removed_after_one_lease() {
+fn killed_holder_is_removed_after_one_lease() {
     let detection = Duration::from_millis(100);
     let without = time_to_remove(Duration::ZERO);
     let with = time_to_remove(LEASE);
-    assert!(without < detection, "{without:?} without leases");
-    assert!((LEASE / 2..LEASE + LEASE / 8 + detection).contains(&with), "{with:?} with leases");
+    assert!(without < detection, "{without:?} for a plain member");
+    assert!((LEASE / 2..LEASE + detection).contains(&with), "{with:?} for a holder");
 }
 
-/// Two seeds restart with a lease that the leader does not know, and then three peers die. A large cluster may have more
-/// ballots per second, so there only their total shows that the leader does not back off.
 #[test]
-fn ballots_stay_in_proportion_while_the_lease_is_unknown() {
-    for (peers, excess) in [(4, "ballots within one second"), (36, "ballots, but the injected faults")] {
-        let mut faults = vec![(2_000, Fault::SetLease(Duration::from_secs(8)))];
-        for (at, seed) in [(2_000, Host::Seed(1)), (3_000, Host::Seed(2))] {
-            faults.extend([(at, Fault::Kill(seed)), (at + 100, Fault::Start(seed))]);
-        }
-        faults.extend((0..3).map(|peer| (AT, Fault::Kill(Host::Peer(peer)))));
-        let swarm = Swarm { peers, lease: Duration::ZERO, ..plan([]).swarm };
-        let mut plan = Plan::new(0, swarm, faults);
-        assert!(run(&plan, Some("proportion")).unwrap().marks.get("votes_withheld") > 0);
-        plan.injected_bug = Some(InjectedBug::NoLeaseBackoff);
-        let violation = run(&plan, Some("proportion")).unwrap_err();
-        assert!(violation.message.contains(excess), "{violation}");
-    }
+fn leader_does_not_poll_for_the_end_of_a_grant() {
+    let mut plan = plan((0..PEERS - 1).map(|peer| Fault::Kill(Host::Peer(peer))));
+    assert!(run(&plan, Some("proportion")).unwrap().marks.get("votes_withheld") > 0);
+    plan.injected_bug = Some(InjectedBug::VotesOmitGrantEnd);
+    let violation = run(&plan, Some("proportion")).unwrap_err();
+    assert!(violation.message.contains("ballots within one second"), "{violation}");
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod elections;
+mod holders;
 mod lapses;
 mod leases;
 mod recoveries;

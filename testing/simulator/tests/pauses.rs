@@ -116,6 +116,13 @@ fn plan(tolerance_seconds: u64, faults: impl IntoIterator<Item = (u64, Fault)>) 
     )
 }
 
+/// Returns the plan of [`plan`] in which the victim has no work, and so no lease.
+fn plain(tolerance_seconds: u64, faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
+    let mut plan = plan(tolerance_seconds, faults);
+    plan.faults.retain(|(_, fault)| !matches!(fault, Fault::Campaign(0, _) | Fault::JoinGroup(0, _)));
+    plan
+}
+
 fn seeds() -> impl Iterator<Item = Host> {
     (0..SEEDS).map(Host::Seed)
 }
@@ -164,7 +171,9 @@ fn delay(peers: usize, round_trip: u64) -> Fault {
 #[test]
 fn congestion_removes_no_member_within_its_tolerance() {
     for (peers, round_trip) in [(1, 1_500), (1, 2_500), (4, 2_500), (4, 3_500), (4, 6_000)] {
-        let seen = record(&plan(60, [(0, delay(peers, round_trip)), (20_000, Fault::Heal)]));
+        let mut plan = plan(60, [(0, delay(peers, round_trip)), (20_000, Fault::Heal)]);
+        plan.swarm.lease = Duration::from_secs(60);
+        let seen = record(&plan);
         assert_eq!((seen.removed.len(), seen.moves), (0, 0), "{peers} at {round_trip} ms: {seen:?}");
     }
 }
@@ -182,7 +191,7 @@ fn reset_with_a_new_delay_removes_no_member_within_its_tolerance() {
 fn longest_tolerance_outlasts_the_timeouts_of_connections() {
     for fault in [cut(1), Fault::DropInbound(VICTIM)] {
         let seen =
-            record(&plan(60, [(0, fault), (59_000, Fault::Heal), (59_000, Fault::RestoreInbound(VICTIM))]));
+            record(&plain(60, [(0, fault), (59_000, Fault::Heal), (59_000, Fault::RestoreInbound(VICTIM))]));
         assert_eq!((seen.removed.len(), seen.moves), (0, 0), "{seen:?}");
     }
 }
@@ -197,7 +206,7 @@ fn repeated_pauses_are_marked_and_cleared_as_quickly_as_the_first() {
 
 #[test]
 fn failed_host_is_marked_at_once_and_removed_after_its_tolerance() {
-    let plan = plan(6, [(0, Fault::PowerOff(VICTIM))]);
+    let plan = plain(6, [(0, Fault::PowerOff(VICTIM))]);
     let seen = record(&plan);
     assert!(
         seen.marked[0] < 2_000 && (6_000..7_300).contains(&(seen.removed[0] - seen.marked[0])),
@@ -220,7 +229,7 @@ fn tolerance_delays_no_crash_leave_or_revocation() {
         vec![(4_000, Fault::Leave(0))],
         vec![pause, (4_000, Fault::Revoke(0))],
     ] {
-        let mut plan = plan(60, faults.clone());
+        let mut plan = plain(60, faults.clone());
         plan.swarm.is_secure = true;
         let seen = record(&plan);
         // A vanished container costs one full probe, which can follow a running one.
@@ -231,12 +240,11 @@ fn tolerance_delays_no_crash_leave_or_revocation() {
 }
 
 #[test]
-fn tolerance_has_no_effect_with_leases() {
+fn tolerance_keeps_a_holder_as_a_member_but_not_its_work() {
     let mut plan = plan(60, [(0, Fault::Pause(VICTIM, 4_500 * MS))]);
     plan.swarm.lease = LEASE;
     let seen = record(&plan);
-    assert!(seen.removed[0] < 2_500, "{seen:?}");
-    assert!(seen.warnings.iter().any(|it| it.contains("--lease 7s on the seeds")), "{seen:?}");
+    assert!(seen.removed.is_empty() && seen.moves > 0, "{seen:?}");
 }
 
 #[test]
@@ -260,8 +268,8 @@ fn member_that_was_removed_during_its_pause_names_the_option() {
     let explains = |seen: Record| {
         seen.warnings.iter().any(|it| it.contains("paused for about") && it.contains("--pause-tolerance 4s"))
     };
-    assert!(explains(record(&plan(0, [(0, Fault::Pause(VICTIM, 3_000 * MS))]))));
-    assert!(!explains(record(&plan(0, [(0, cut(1)), (3_000, Fault::Heal)]))));
+    assert!(explains(record(&plain(0, [(0, Fault::Pause(VICTIM, 3_000 * MS))]))));
+    assert!(!explains(record(&plain(0, [(0, cut(1)), (3_000, Fault::Heal)]))));
 }
 
 #[test]

@@ -5,14 +5,14 @@ use coterie_simulator::plan::fault::Fault;
 use coterie_simulator::plan::injected_bug::InjectedBug;
 use coterie_simulator::run::run;
 
-use crate::elections::{AT, assert_overlap, exclusive, fenced, leaders};
+use crate::elections::{AT, assert_overlap, leaders, with_default_lease, with_short_lease};
 use crate::scenario::{LEASE, assert_found, cut_off};
 
 /// The peer learns of its revocation from the only seed, which is no majority of the seeds that the peer knows.
 #[test]
 fn peer_that_was_revoked_before_the_recovery_exits() {
     for revocation in [Fault::Revoke(0), Fault::RevokeKeepingToken(0)] {
-        let mut plan = fenced([
+        let mut plan = with_default_lease([
             (0, Fault::RenewToken { is_reusable: true }),
             (AT, cut_off(0)),
             (AT, revocation),
@@ -27,7 +27,7 @@ fn peer_that_was_revoked_before_the_recovery_exits() {
 /// The survivor misses a rejoin, a change of tags and a change of leader.
 #[test]
 fn peers_follow_a_survivor_that_lags() {
-    let plan = exclusive([
+    let plan = with_short_lease([
         (AT, Fault::Kill(Host::Seed(0))),
         (AT + 1_000, Fault::Resign(0, 0)),
         (AT + 1_000, Fault::SetTags(1)),
@@ -44,7 +44,7 @@ fn peers_follow_a_survivor_that_lags() {
 #[test]
 fn recovery_waits_for_a_lease_that_the_survivor_has_missed() {
     let at = AT + 7_000;
-    let plan = exclusive([
+    let plan = with_short_lease([
         (AT, Fault::Resign(1, 0)),
         (AT, Fault::Resign(2, 0)),
         (AT + 100, Fault::KillAllSeeds),
@@ -65,7 +65,7 @@ fn recovery_waits_for_a_lease_that_the_survivor_has_missed() {
 #[test]
 fn tokens_rise_across_a_recovery_from_a_second_survivor() {
     let changes = (0..20).map(|change| (AT + 5_000 + 50 * change, Fault::SetTags(0)));
-    let plan = exclusive(changes.chain([
+    let plan = with_short_lease(changes.chain([
         (AT, Fault::RecoverFrom(0)),
         (AT + 6_500, Fault::Campaign(0, 1)),
         (AT + 7_000, Fault::RecoverFrom(1)),
@@ -81,6 +81,6 @@ fn tokens_rise_across_a_recovery_from_a_second_survivor() {
 #[test]
 fn members_follow_two_recoveries_from_one_seed() {
     let (order, marks) =
-        leaders(&exclusive([(AT, Fault::RecoverFrom(0)), (AT + 7_000, Fault::RecoverFrom(0))]));
+        leaders(&with_short_lease([(AT, Fault::RecoverFrom(0)), (AT + 7_000, Fault::RecoverFrom(0))]));
     assert_eq!((order.len(), marks.get("recoveries_of_a_successor"), marks.get("rejoins")), (3, 1, 0));
 }

@@ -64,7 +64,7 @@ fn scopes_survive_a_snapshot_a_rejoin_a_restore_and_a_recovery() {
         (14_000, Fault::ForceNewCluster),
         (17_000, Fault::Advertise(1, EVERYTHING)),
     ]);
-    plan.swarm.snapshot_lag = 5;
+    (plan.swarm.snapshot_lag, plan.swarm.lease) = (5, Duration::from_secs(1));
     let marks = run(&plan, None).unwrap().marks;
     let wanted = ["snapshots_installed", "rejoins", "seeds_restored", "clusters_recovered"];
     assert_eq!(marks.missing(&wanted), Vec::<&str>::new());

@@ -197,6 +197,7 @@ async fn run_peer(host: Host, schedule: &Schedule, common: &Common) -> Result<()
             max_neighbours: schedule.max_neighbours,
             messages: u64::MAX,
             message_interval: Duration::from_secs(1),
+            lease: Some(schedule.lease).filter(|it| !it.is_zero()),
             ..coterie_peer::core::Config::default()
         },
         auth: Authenticator::default(),

@@ -99,7 +99,7 @@ pub(super) struct Schedule {
     pub(super) peers: usize,
     pub(super) max_neighbours: usize,
     pub(super) snapshot_every: u64,
-    /// The lease duration, or zero for no leases.
+    /// The lease that every peer asks for, or zero if none asks.
     pub(super) lease: Duration,
     /// The maximum latency of a packet.
     pub(super) latency: Duration,

@@ -191,7 +191,7 @@ fn lead_runs_the_command_and_exits_with_its_status() {
         elected.line.contains(member.split_once('#').unwrap().0) && stdout.lines().count() == 1,
         "{stdout}"
     );
-    assert_eq!(wrapper.read("stderr").matches("no leases").count(), 1);
+    assert!(!wrapper.read("stderr").contains("lease"), "{}", wrapper.read("stderr"));
     assert_eq!(std::fs::read_dir(wrapper.files.path()).unwrap().count(), 2, "there is no log file");
 
     assert_eq!(Wrapper::start(&cluster, &[], &["sh", "-c", "kill -USR2 $$"]).status(), Some(140));
@@ -311,7 +311,6 @@ fn paused_wrapper_with_a_lease_overlaps_no_successor() {
     first.wait_for("stderr", "lost the leadership of jobs");
     second.type_line("0");
     assert!(first.wait_for_run(1).token > successor.token);
-    assert!(!first.read("stderr").contains("no leases"));
 }
 
 #[test]
@@ -327,20 +326,18 @@ fn renewals_keep_the_command_alive_until_the_seeds_fail() {
 }
 
 #[test]
-fn removed_wrapper_kills_the_group_and_campaigns_again() {
+fn paused_wrapper_with_its_own_lease_overlaps_with_no_successor_and_campaigns_again() {
     let cluster = form(&[]);
-    let first = Wrapper::serve(&cluster, &[], "");
+    let first = Wrapper::serve(&cluster, &LEASE, "");
     let run = first.wait_for_run(0);
     let mut second = Wrapper::serve(&cluster, &[], "");
     first.signal(Signal::STOP);
     second.wait_for_run(0);
-    assert!(!run.is_dead(), "without leases, the commands overlap");
+    assert!(run.is_dead(), "the commands overlap");
     first.signal(Signal::CONT);
-    first.wait_for("stderr", "(removed)");
-    assert!(run.is_dead());
+    first.wait_for("stderr", "(lease_lapsed)");
     second.type_line("0");
     first.wait_for_run(1);
-    assert_eq!(first.read("stderr").matches("no leases").count(), 1);
 }
 
 #[test]

@@ -106,7 +106,8 @@ fn crashed_or_hung_http_worker_is_an_outage_and_a_withdrawn_one_is_not() {
 
 #[test]
 fn stop_of_the_peer_is_no_outage_for_its_http_workers() {
-    let (mut cluster, [peer]) = form(&[], &["--stop-timeout", "100ms"]);
+    // The workers never release. The peer stops their renewals, and leaves when the last one has ended.
+    let (mut cluster, [peer]) = form(&["--lease", "3s"], &["--stop-timeout", "3s"]);
     let _workers = [ELECTION, &group(1)].map(|target| lead(peer, target));
     assert_eq!(cluster.stop(1), Some(0));
     cluster.wait_for_all("ELECTION_VACANT", &[0]);

@@ -1,4 +1,4 @@
-//! With leases, no successor starts before the deadline of an HTTP client that has not released.
+//! No successor starts before the deadline of an HTTP client that has not released.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use coterie_common::base::clock::time_including_suspend;
 use super::{ELECTION, form, group, lead, write};
 use crate::common::backup::{lose_seeds, restore, save};
 use crate::common::candidate::{Candidate, Line};
-use crate::common::http::{http_address, json};
-use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, wait_for_success, wait_until};
+use crate::common::http::{get, http_address, json};
+use crate::common::{ClusterLogs, DEADLINE, TestCluster, run, wait_for_success, wait_until};
 
 const LEASE: [&str; 2] = ["--lease", "3s"];
 
@@ -170,41 +170,31 @@ fn paused_peer_renews_nothing_after_its_removal() {
     assert!(waiting.expect("leading").token() > next[0].token());
 }
 
-/// The first renewal lasts 57 s, and the lease under which the client gets its next token does not cover that.
-#[test]
-fn renewal_from_before_the_leases_covers_no_leased_token() {
-    let (mut cluster, [peer]) = form(&[], &[]);
-    let (first, line) = lead(peer, ELECTION);
-    let second = Candidate::start(peer, ELECTION);
-    assert_eq!(first.release(&line.json), 204);
-    second.expect("leading");
-    cluster.restart_seed(&[&LEASE[..], &LONG_TIMEOUTS].concat());
-    wait_until("renewals within a lease", || {
-        second.renew().is_none_or(|valid| valid < Duration::from_secs(3))
-    });
-    second.withdraw();
-    first.expect_loss("lease_lapsed");
-}
-
-/// A second seed grants no leases, so the peer loses its majority of grants when that seed becomes a voter.
+/// The peer loses its majority of grants when it learns of a second voter that is down.
 #[test]
 fn early_lapse_waits_for_the_last_renewal() {
-    let (mut cluster, [peer]) = form(&["--lease", "6s"], &[]);
+    let (mut cluster, [peer]) = form(&[], &[]);
     let (leader, owner) = (lead(peer, ELECTION), lead(peer, &group(1)));
-    cluster.cluster.layout.seed_args = Vec::new();
     let new = cluster.cluster.add(Role::Seed).unwrap();
     cluster.start(new);
+    cluster.pause(1);
     wait_for_success(&[
         "seed-add",
         &cluster.address(new).to_string(),
         "--seed",
         &cluster.address(0).to_string(),
     ]);
+    let seed = http_address(&cluster, 0);
+    let status = ["status", "--seed", &cluster.address(0).to_string()];
+    wait_until("two voters", || String::from_utf8_lossy(&run(&status).stdout).contains("2 of 2 voters"));
+    cluster.stop(new);
+    cluster.resume(1);
     for (client, _) in [&leader, &owner] {
         client.expect_loss("lease_lapsed");
         assert_eq!(client.renew(), None);
     }
-    let seed = http_address(&cluster, 0);
+    cluster.start(new);
+    wait_until("a quorum", || get(seed, "/ready").0 == 200);
     let mut watched = vec![
         (leader, "/v1/elections/jobs", "/leader/token"),
         (owner, "/v1/shard-groups/jobs/owners", "/owners/0/owner/token"),

@@ -65,7 +65,7 @@ fn http_clients_of_one_peer_lead_in_turn() {
     let next = second.expect("leading");
     assert!(next.token() > led.token() && first.renew().unwrap().is_zero());
 
-    // Without leases, a closed stream does not wait for the renewal of 57 s.
+    // A closed stream waits for its last renewal, which the lease limits.
     second.close();
     let again = first.expect("leading");
     assert!(again.token() > next.token());

@@ -49,14 +49,6 @@ kinds! {
                     docs/operate/recovery.md.",
     }
 
-    /// Some seeds have `--lease`, but those that answer are not a majority.
-    NO_LEASES {
-        name: "no_leases",
-        severity: Outage,
-        subject: "seed",
-        next_step: "Start the seeds that are down. Then restart each seed that lacks --lease with that option.",
-    }
-
     /// None of a service's instances is available, or its last one has died. Graceful leaves raise `instances_lost`.
     SERVICE_UNAVAILABLE {
         name: "service_unavailable",

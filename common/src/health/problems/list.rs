@@ -107,7 +107,7 @@ impl ProblemList {
     pub fn new(seed: Option<String>, mut problems: Vec<Problem>) -> Self {
         let mut list = ProblemList { seed, ..ProblemList::default() };
         let is_one_of = |it: &Problem, kinds: [Kind; 2]| kinds.iter().any(|kind| it.kind == kind.name);
-        if problems.iter().any(|it| is_one_of(it, [kinds::NO_QUORUM, kinds::NO_LEASES])) {
+        if problems.iter().any(|it| it.kind == kinds::NO_QUORUM.name) {
             for problem in problems
                 .iter_mut()
                 .filter(|it| is_one_of(it, [kinds::ELECTION_BLOCKED, kinds::SHARDS_BLOCKED]))

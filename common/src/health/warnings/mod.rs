@@ -219,12 +219,20 @@ kinds! {
         remedy: "Check its connections to the seeds. If this recurs, use a longer `--lease`.",
     }
 
+    LEASE_TOO_SHORT {
+        key: "this peer's lease is too short for its round trips",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "One lost packet can end the lease, and with it the peer's leaderships and shards.",
+        remedy: "Use the `--lease` that the warning names. The seeds' `--lease` must be at least as long.",
+    }
+
     CANNOT_LEAD {
         key: "this peer cannot lead an election",
         nodes: Nodes::Peers,
         detail: Detail::Private,
         meaning: "The peer is a candidate, and lacks the lease that it needs.",
-        remedy: "Check that it reaches all seeds, and that all run with `--lease`.",
+        remedy: "Check that it reaches all seeds. At cluster version 8, they grant leases only with `--lease`.",
     }
 
     CANNOT_OWN_SHARDS {
@@ -232,7 +240,7 @@ kinds! {
         nodes: Nodes::Peers,
         detail: Detail::Private,
         meaning: "The peer is a candidate, and lacks the lease that it needs.",
-        remedy: "Check that it reaches all seeds, and that all run with `--lease`.",
+        remedy: "Check that it reaches all seeds. At cluster version 8, they grant leases only with `--lease`.",
     }
 
     RELEASE_HANGS {

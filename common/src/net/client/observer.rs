@@ -18,8 +18,8 @@ use crate::state::pinned::is_missing_credential;
 use crate::state::shard_group::GroupSummary;
 use crate::wire::message::history::{HistoryMessage, HistoryPart, HistoryQuery};
 use crate::wire::message::{
-    Affected, Capacity, CloseReason, DrainCause, ExitMessage, Failures, OperatorMessage, Outages, SeedStatus,
-    SessionMessage, SilenceMessage, Witness,
+    Affected, Capacity, CloseReason, DrainCause, ExitMessage, Failures, HolderMessage, OperatorMessage,
+    Outages, SeedStatus, SessionMessage, SilenceMessage, Witness,
 };
 use crate::wire::transfer::PROGRESS_NONCE;
 use crate::{Address, Build, Instant, MemberId, Message, Version, Wire};
@@ -310,6 +310,19 @@ impl Observer {
             _ => None,
         };
         self.request(SessionMessage::Silence(SilenceMessage::TolerancesRequest(member)), is_answer).await
+    }
+
+    /// Requests the holders of leases, each with its length. Below cluster version 9, the seeds record none. Call
+    /// [`status`](Self::status) first.
+    pub async fn holders(&mut self) -> Result<BTreeMap<MemberId, Duration>, Failure> {
+        if self.cluster_version() < Version::NINTH {
+            return Ok(BTreeMap::new());
+        }
+        let is_answer = |message| match message {
+            SessionMessage::Holder(HolderMessage::List(all)) => Some(all),
+            _ => None,
+        };
+        self.request(SessionMessage::Holder(HolderMessage::ListRequest), is_answer).await
     }
 
     /// Requests what the evidence for the death of `dead` omits.

@@ -193,6 +193,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::BackupRequest { .. }
         | SessionMessage::Backup(_)
         | SessionMessage::Lease(_)
+        | SessionMessage::Holder(_)
         | SessionMessage::Status(_) => Vec::new(),
     }
 }

@@ -59,7 +59,7 @@ pub struct DeathProposal {
     pub cause: Cause,
 }
 
-/// The claim that a member has had no lease for several periods, so that its campaigns and candidacies must end.
+/// The claim that a member has no lease, so that its campaigns and candidacies must end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lapse {
     /// The member.
@@ -185,6 +185,24 @@ pub struct VoteReply {
     pub vote: Vote,
     /// The reason for a no vote.
     pub rejection: Option<Rejection>,
-    /// The time since the seed's probe finished, in milliseconds.
+    /// The time since the seed's probe finished, in milliseconds. In a vote that a seed of 0.6.0 or later withholds for a
+    /// lease, it is instead the time until that seed's grant ends.
     pub age_ms: u64,
+}
+
+impl VoteReply {
+    /// Returns whether the seed withholds this vote until its grant of a lease ends.
+    pub fn waits_for_lease(&self) -> bool {
+        self.rejection.as_ref().is_some_and(|it| it.reason == crate::RejectReason::LeaseGranted)
+    }
+
+    /// Corrects `age_ms` for a reply that has been kept or queued for `time`.
+    pub fn add_delay(&mut self, time: std::time::Duration) {
+        let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        self.age_ms = if self.waits_for_lease() {
+            self.age_ms.saturating_sub(millis)
+        } else {
+            self.age_ms.saturating_add(millis)
+        };
+    }
 }

@@ -2,8 +2,8 @@
 
 use super::history::HistoryMessage;
 use super::{
-    ExitMessage, OperatorMessage, ProblemMessage, Relay, RenewalMessage, SessionMessage, SilenceMessage,
-    StateMessage, TokenRecordMessage, TransferMessage,
+    ExitMessage, HolderMessage, OperatorMessage, ProblemMessage, Relay, RenewalMessage, SessionMessage,
+    SilenceMessage, StateMessage, TokenRecordMessage, TransferMessage,
 };
 
 /// The direction of a [`SessionMessage`]. A message that both ends send has the class under which a seed receives it.
@@ -69,6 +69,7 @@ impl SessionMessage {
             | SessionMessage::Operator(OperatorMessage::DrainsRequest | OperatorMessage::QueuesRequest)
             | SessionMessage::Problems(ProblemMessage::Request)
             | SessionMessage::Silence(SilenceMessage::TolerancesRequest(None))
+            | SessionMessage::Holder(HolderMessage::ListRequest)
             | SessionMessage::History(HistoryMessage::Request(_)) => Class::ToSeed(RateLimit::Listings),
 
             SessionMessage::Open { .. }
@@ -86,6 +87,7 @@ impl SessionMessage {
             | SessionMessage::HealthScore(_)
             | SessionMessage::ViewDigest(_)
             | SessionMessage::ReadsServices(_)
+            | SessionMessage::Holder(HolderMessage::Request { .. })
             | SessionMessage::Subscribe(_)
             | SessionMessage::Unsubscribe(_)
             | SessionMessage::Relay(Relay::Answer { .. })
@@ -160,6 +162,7 @@ impl SessionMessage {
             | SessionMessage::State(StateMessage::Digest { .. })
             | SessionMessage::Silence(SilenceMessage::Tolerances(_))
             | SessionMessage::Problems(ProblemMessage::List(_))
+            | SessionMessage::Holder(HolderMessage::List(_))
             | SessionMessage::Operator(
                 OperatorMessage::Permit(_) | OperatorMessage::Drains(_) | OperatorMessage::Queues(_),
             ) => Class::ToObserver,

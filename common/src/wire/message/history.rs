@@ -223,7 +223,8 @@ pub enum EventCause {
     Seeds,
     /// The request of the member that the event is about.
     Own,
-    /// A change of this member, which has an event of its own with the same epoch.
+    /// A change of this member, which has an event of its own with the same epoch. A death can follow the lapse that it
+    /// has caused.
     Member(MemberId, MemberEvent),
     /// An update that this member has sent.
     Update(MemberId, UpdateKind),
@@ -231,7 +232,7 @@ pub enum EventCause {
     // ---- version 7 ----
     /// The seeds' outage between these times has ended the member's lease. It is not stored, but found for each query.
     Outage(MemberId, Timestamp, Timestamp),
-    /// From this time on, too few seeds have granted the member's lease. It is found for each query too.
+    /// From this time on, too few seeds have granted the member's lease. Only a seed of 0.5.0 answers with it.
     LeasesStopped(MemberId, Timestamp),
 }
 

@@ -112,7 +112,7 @@ pub enum Cause {
     Deaf,
     /// An application reported the member through `LocalMember::report`.
     Complaint,
-    /// The leader no longer receives the member's pings, and the member's lease is about to expire.
+    /// The leader no longer receives the member's pings, and the member's lease is about to expire. Only seeds up to 0.5.0 use it.
     Lapsing,
 }
 

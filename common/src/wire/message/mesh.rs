@@ -172,8 +172,8 @@ pub enum MeshMessage {
     },
 
     // ---- version 5 ----
-    /// The leader's request for a vote on ending the campaigns of a member without a lease. A seed answers only if it
-    /// votes yes, and the leader repeats the request.
+    /// The leader's request for a vote on ending the campaigns of a member without a lease. A seed answers when its
+    /// own grant has ended, unless it renews that grant first. The leader repeats the request.
     LapseProposal(LapseProposal),
     /// Like `NoVotePending`, for a member that has campaigned. The seed grants only after it has applied `index`, so
     /// that the member learns of the end of its campaigns before it gets a lease again.
@@ -210,6 +210,15 @@ pub enum MeshMessage {
     // ---- version 8 ----
     /// A witness's report. A seed passes it to the leader, and the leader sends it before each proposal about that member.
     Exit(Box<super::ExitReport>),
+
+    // ---- version 9 ----
+    /// Asks the leader to record `member` as a holder of leases. The seed repeats it with each ping of that member.
+    HolderRequest {
+        /// The member.
+        member: MemberId,
+        /// The longest lease that it wants.
+        time: std::time::Duration,
+    },
 }
 
 /// A request that a seed forwards to the leader for one of its sessions.

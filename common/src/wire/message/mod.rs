@@ -63,7 +63,7 @@ pub use evidence::{Evidence, JurorVote, SeedFinding, Stages};
 pub use exit::{ExitMessage, ExitReport, ExitStatement, Witness};
 pub use failures::{Failures, GroupFailures};
 pub use joiner::Joiner;
-pub use lease::Lease;
+pub use lease::{HolderMessage, Lease};
 pub use link::{Cause, LinkMessage};
 pub use log::{LogHello, LogMessage};
 pub use member_change::{

@@ -20,9 +20,9 @@ pub enum Note {
     Leader(super::SeedId, u64),
     /// The leader has found that no seed was ready for a time.
     Outage(SeedOutage),
-    /// The leader has found that too few seeds grant leases. These seeds lack `--lease`.
+    /// A leader of 0.5.0 has found that too few seeds grant leases. These seeds lack `--lease`.
     LeasesStopped(Vec<String>),
-    /// The leader has found that enough seeds grant leases again.
+    /// A leader of 0.5.0 has found that enough seeds grant leases again.
     LeasesResumed,
 
     // ---- version 8 ----

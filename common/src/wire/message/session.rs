@@ -17,7 +17,7 @@
 //!   | Hint, Report, Own, Neighbours ------> |
 //!   | <--- Rejected, Dial, Broadcast, Seeds |
 //!   | Ping, Pong                            |   an idle peer pings; 3 s of silence end the session
-//!   | <------------------------- Lease      |   with the Pong, if the cluster uses leases
+//!   | <------------------------- Lease      |   with the Pong, if the member holds or wants one
 //! ```
 
 use std::collections::BTreeMap;
@@ -226,7 +226,7 @@ pub enum SessionMessage {
     Leaders {
         /// The leaders.
         leaders: Arc<Leaders>,
-        /// Whether this seed runs with leases. A member then leads only while it holds one.
+        /// Whether this seed offers leases. Only a member of 0.5.0 reads it, and leads without a lease if it is false.
         needs_lease: bool,
     },
     /// Seed: answers an update of the member's campaigns.
@@ -343,6 +343,10 @@ pub enum SessionMessage {
     Exit(super::ExitMessage),
     /// Both ends: records a token, answers that, or completes `Tokens`.
     TokenRecord(super::TokenRecordMessage),
+
+    // ---- version 9 ----
+    /// Both ends: asks for leases, or requests or returns their holders.
+    Holder(super::HolderMessage),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.

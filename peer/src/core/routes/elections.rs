@@ -15,6 +15,7 @@ impl Peer {
         } else if let Some(rejection) = self.refuse_by_scope(|scope| scope.check_election(&election)) {
             self.cx.emit(Effect::Campaign(id, CampaignState::Rejected(rejection)));
         } else {
+            self.seeds.want_lease(&mut self.cx);
             self.elections.campaign(&mut self.cx, id, election);
         }
     }
@@ -33,18 +34,13 @@ impl Peer {
         self.elections.poll_pauses(&mut self.cx);
         let has_lease = self.seeds.active_until().is_some();
         self.elections.record_lease_end(self.cx.now, self.seeds.active_until());
-        if self.elections.lacks_lease(has_lease) && self.seeds.have_disabled_leases() {
-            self.elections.handle_leases_disabled();
-        }
-        let lacks_lease = self.elections.lacks_lease(has_lease);
-        let reason =
-            || "it has no lease; check that it reaches all seeds and that all run with --lease".to_owned();
-        self.cx.set_warning(&CANNOT_LEAD, lacks_lease.then(reason));
+        let is_blocked = !has_lease && self.elections.has_campaigns();
+        self.cx.set_warning(&CANNOT_LEAD, is_blocked.then(|| self.seeds.explain_missing_lease().to_owned()));
         let me = self.membership.id().filter(|_| self.membership.is_member() && !self.elections.is_idle());
         let Some(me) = me else { return };
         self.elections.poll_leadership(&mut self.cx, me, has_lease);
         // A candidate without a lease could not lead, and would hold up those behind it.
-        if !lacks_lease && !self.seeds.lacks_lease() {
+        if has_lease {
             self.elections.submit(self.cx.now);
         }
         if let Some(seeds) = self.recipients()

@@ -135,6 +135,7 @@ impl Peer {
             Input::Resign(id) => self.elections.resign(&mut self.cx, id),
             Input::LeaderFailed(id) => self.elections.handle_work_failed(&mut self.cx, id),
             Input::FailCampaign(id) => self.elections.fail(&mut self.cx, id),
+            Input::RequestLease => self.seeds.want_lease(&mut self.cx),
             Input::LeaseExpired(id) => self.elections.handle_lease_expired(&mut self.cx, id),
             Input::Moved(address) => self.handle_moved(address),
             Input::Subscribe(topic) => self.topics.acquire(topic),

@@ -48,7 +48,7 @@ impl Peer {
     }
 
     /// Handles a seed's announcement of the leaders.
-    pub(super) fn handle_leaders(&mut self, seed: SeedSlot, leaders: Arc<Leaders>, needs_lease: bool) {
+    pub(super) fn handle_leaders(&mut self, seed: SeedSlot, leaders: Arc<Leaders>) {
         let known = self.elections.leaders();
         if contradicts(known.as_ref(), leaders.as_ref()) {
             let was_joining = self.membership.is_joining();
@@ -58,8 +58,7 @@ impl Peer {
             }
         }
         self.seeds.record_leaders(seed, Arc::clone(&leaders));
-        let needs_lease = self.seeds.record_needs_lease(seed, needs_lease);
-        self.elections.handle_leaders(&mut self.cx, leaders, needs_lease);
+        self.elections.handle_leaders(&mut self.cx, leaders);
     }
 
     /// Handles a seed's push of a topic.

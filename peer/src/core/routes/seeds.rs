@@ -43,6 +43,7 @@ impl Peer {
                 self.seeds.send(&mut self.cx, seed, pong);
             }
             Message::Pong { nonce, ready, .. } => {
+                self.seeds.record_round_trip(seed, self.cx.now.since(Instant::from_nanos(nonce)));
                 self.seeds.handle_pong(seed, Instant::from_nanos(nonce), ready);
             }
             Message::Close(reason) => self.handle_session_closed(seed, &reason),
@@ -161,7 +162,7 @@ impl Peer {
             SessionMessage::Leads(is_leader) => self.seeds.set_leader(seed, is_leader),
             SessionMessage::PingEvery(time) => self.seeds.set_ping_interval(seed, time),
             SessionMessage::Lease(lease) => {
-                self.seeds.handle_lease(self.cx.now, seed, lease, self.membership.incarnation());
+                self.seeds.handle_lease(&mut self.cx, seed, lease, self.membership.incarnation());
             }
             SessionMessage::ClusterVersion(version) => {
                 self.seeds.set_cluster_version(&mut self.cx, seed, version);
@@ -177,9 +178,7 @@ impl Peer {
             SessionMessage::ServicesRejected { sequence, rejection } => {
                 self.advertisement.sender.handle_rejected(self.cx.now, sequence, &rejection);
             }
-            SessionMessage::Leaders { leaders, needs_lease } => {
-                self.handle_leaders(seed, leaders, needs_lease);
-            }
+            SessionMessage::Leaders { leaders, .. } => self.handle_leaders(seed, leaders),
             SessionMessage::CampaignsUpdated { sequence, result } => {
                 self.elections.handle_answer(&mut self.cx, sequence, result);
             }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coterie_common::Instant;
+use coterie_common::health::warnings::CANNOT_OWN_SHARDS;
 use coterie_common::history::Claims;
 
 use crate::core::Peer;
@@ -20,6 +21,7 @@ impl Peer {
         } else if let Some(rejection) = self.refuse_by_scope(|scope| scope.check_shard_group(&group)) {
             self.cx.emit(Effect::Candidacy(id, CandidacyEvent::Rejected(rejection)));
         } else {
+            self.seeds.want_lease(&mut self.cx);
             self.shard_groups.join(&mut self.cx, &mut self.topics, id, group, shards);
         }
     }
@@ -85,6 +87,11 @@ impl Peer {
         let me = self.sending_member();
         let hands_over = self.advertisement.is_draining() || self.stop_deadline.is_some();
         self.shard_groups.poll(&mut self.cx, &mut self.topics, me, hands_over);
+        let is_blocked = self.seeds.active_until().is_none() && self.shard_groups.has_candidacies();
+        self.cx.set_warning(
+            &CANNOT_OWN_SHARDS,
+            is_blocked.then(|| self.seeds.explain_missing_lease().to_owned()),
+        );
         if self.stop_deadline.is_some() && self.poll_ready_to_leave() {
             self.leave();
             return self.poll_membership();

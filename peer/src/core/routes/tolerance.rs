@@ -25,19 +25,9 @@ impl Peer {
 
     /// Warns if this peer's own pause explains its removal.
     pub(super) fn explain_own_removal(&mut self) {
-        let has_leases = self.seeds.lease().is_some();
-        let mut harmless = self
-            .cx
-            .config
-            .timeouts()
-            .probe_timeout()
-            .max(covered_pause(self.seeds.lease().unwrap_or_default()));
-        if !has_leases {
-            harmless = harmless.max(self.tolerance.accepted());
-        }
-        if let Some(warning) =
-            std::mem::take(&mut self.own_pause).explain_removal(self.cx.now, harmless, has_leases)
-        {
+        let covered = covered_pause(self.seeds.lease().unwrap_or_default()).max(self.tolerance.accepted());
+        let harmless = self.cx.config.timeouts().probe_timeout().max(covered);
+        if let Some(warning) = std::mem::take(&mut self.own_pause).explain_removal(self.cx.now, harmless) {
             self.cx.warn(warning);
         }
     }

@@ -27,6 +27,7 @@ impl SeedSessions {
         if self.is_usable(seed) {
             self.slots.get_mut(seed).is_too_old = false;
             self.handle_frame(cx, seed);
+            self.request_lease(cx, seed);
             cx.set_warning(&CLUSTER_TOO_OLD, None);
         }
     }

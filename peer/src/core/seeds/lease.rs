@@ -19,6 +19,7 @@ pub(super) struct LeaseGrants {
     published: Option<Activity>,
     /// Whether a grant was dropped since then, which may end that period early.
     has_dropped: bool,
+    has_been_active: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -95,7 +96,13 @@ impl LeaseGrants {
             cx.log(EventLine::new(event).with("promised", self.count(cx.now)).with("seeds", seeds));
         }
         self.published = activity;
+        self.has_been_active |= activity.is_some();
         cx.emit(Effect::Active(activity));
+    }
+
+    /// Returns whether this process has ever had a lease.
+    pub(super) fn has_been_active(&self) -> bool {
+        self.has_been_active
     }
 
     /// Returns the expiry of the last published activity.

@@ -2,7 +2,7 @@
 //!
 //! A peer keeps sessions with floor(n/2)+1 randomly chosen seeds, and replaces any that fails. Any two peers therefore
 //! share a seed, and every running seed learns of every peer through the others. Sessions with all seeds would make
-//! each seed hold a connection for every member.
+//! each seed hold a connection for every member, so only a holder of a lease has them.
 //!
 //! Sessions do not determine membership; only the Raft log does. This module reads only the context, and `routes`
 //! interprets the seeds' messages.
@@ -11,6 +11,7 @@ mod cluster_version;
 mod clusters;
 mod digest_progress;
 mod digests;
+mod holder;
 mod lease;
 mod reasons;
 mod registration;
@@ -24,12 +25,10 @@ mod warnings;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::base::limits::{JOIN_WAIT_MAX, LEASE_RANGE, SEEDS_MAX, SESSION_SILENCE_MAX};
-use coterie_common::health::warnings::{NO_LEASE, NO_SEED_WITH_QUORUM};
-use coterie_common::wire::message::{CloseReason, ClusterId, Lease, SessionMessage};
-use coterie_common::{
-    Build, Epoch, Incarnation, Instant, Leaders, LocalHealth, Message, VersionRange, majority,
-};
+use coterie_common::base::limits::{JOIN_WAIT_MAX, SEEDS_MAX, SESSION_SILENCE_MAX};
+use coterie_common::health::warnings::NO_SEED_WITH_QUORUM;
+use coterie_common::wire::message::{CloseReason, ClusterId, SessionMessage};
+use coterie_common::{Build, Incarnation, Instant, Leaders, LocalHealth, Message, VersionRange, majority};
 use rand::{Rng, RngExt};
 
 use clusters::Clusters;
@@ -61,6 +60,9 @@ pub(crate) struct SeedSessions {
     /// Invariant: a registration is in flight only on an open session.
     registration: RegistrationAttempt,
     leases: LeaseGrants,
+    /// The longest lease that this peer wants, once it wants one.
+    wanted_lease: Option<Duration>,
+    has_warned_of_length: bool,
     history: HistoryCheck,
     digest: DigestCache,
     /// Whether this peer needs the withdrawals of instances at once.
@@ -78,6 +80,8 @@ impl SeedSessions {
             reasons: SessionErrors::default(),
             registration: RegistrationAttempt::new(),
             leases: LeaseGrants::default(),
+            wanted_lease: config.lease,
+            has_warned_of_length: false,
             history: HistoryCheck::default(),
             digest: DigestCache::default(),
             reads_services: true,
@@ -99,10 +103,10 @@ impl SeedSessions {
     /// Returns the target number of sessions, normally a majority of the current seeds.
     ///
     /// The target is all seeds if the connected ones name different clusters, because the rest break the tie. It is
-    /// also all seeds if they grant leases, so that a majority of grants survives one failure.
+    /// also all seeds if this peer wants a lease, so that a majority of grants survives one failure.
     pub(crate) fn quorum(&self) -> usize {
         let in_use = self.slots.in_use().count();
-        let wants_all = self.clusters.are_several(self.identified()) || self.slots.lease().is_some();
+        let wants_all = self.clusters.are_several(self.identified()) || self.wanted_lease.is_some();
         if wants_all { in_use } else { majority(in_use) }
     }
 
@@ -261,8 +265,7 @@ impl SeedSessions {
     pub(crate) fn update_warnings(&self, cx: &mut Context) {
         let reason = || self.reasons.describe_no_quorum(&self.slots);
         cx.set_warning(&NO_SEED_WITH_QUORUM, (!self.has_quorum(cx.now)).then(reason));
-        let reason = || "too few seeds have granted one".to_owned();
-        cx.set_warning(&NO_LEASE, self.lacks_lease().then(reason));
+        self.update_lease_warnings(cx);
     }
 
     /// Returns whether a seed knows this member and a seed of its cluster recently showed a quorum.
@@ -398,55 +401,9 @@ impl SeedSessions {
         }
     }
 
-    // ---- leases ----
-
-    /// Records a seed's lease length, and its grant to this member if there is one.
-    pub(crate) fn handle_lease(
-        &mut self,
-        now: Instant,
-        seed: SeedSlot,
-        lease: Lease,
-        own: Option<Incarnation>,
-    ) {
-        self.slots.get_mut(seed).session.lease = lease.time.clamp(*LEASE_RANGE.start(), *LEASE_RANGE.end());
-        if let Some(own) = own {
-            self.leases.record(now, seed, lease, own);
-        }
-    }
-
-    /// Returns the shortest lease that a seed has announced on its latest session.
-    pub(crate) fn lease(&self) -> Option<Duration> {
-        self.slots.lease()
-    }
-
-    /// Returns when this member's lease ends, as of the last step. `None` if it had none then.
-    pub(crate) fn active_until(&self) -> Option<Instant> {
-        self.leases.published()
-    }
-
-    /// Returns whether a majority of the seeds grants leases but this peer is not active. While leases are being
-    /// enabled seed by seed, a minority cannot make any peer active.
-    pub(crate) fn lacks_lease(&self) -> bool {
-        self.leases.published().is_none()
-            && self.slots.leasing_count() >= majority(self.slots.in_use().count())
-    }
-
     /// Records the leaders that `seed` has announced, for the history check.
     pub(crate) fn record_leaders(&mut self, seed: SeedSlot, leaders: Arc<Leaders>) {
         self.slots.get_mut(seed).session.leaders = leaders;
-    }
-
-    /// Records whether `seed` requires leaders to hold a lease. Returns whether any connected seed does.
-    pub(crate) fn record_needs_lease(&mut self, seed: SeedSlot, needs_lease: bool) -> bool {
-        self.slots.get_mut(seed).needs_lease = needs_lease;
-        self.open().any(|seed| self.slots.get(seed).needs_lease)
-    }
-
-    /// Returns whether no connected seed requires a lease, and a majority has announced that on its current session.
-    pub(crate) fn have_disabled_leases(&self) -> bool {
-        let open = || self.open().map(|seed| self.slots.get(seed));
-        let announced = open().filter(|slot| slot.session.leaders.epoch > Epoch(0)).count();
-        announced >= majority(self.slots.in_use().count()) && !open().any(|slot| slot.needs_lease)
     }
 
     // ---- the registration ----

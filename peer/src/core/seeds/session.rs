@@ -51,8 +51,6 @@ pub(super) struct Slot {
     pub(super) state: SessionState,
     /// The open session, or the last one while none is open.
     pub(super) session: Session,
-    /// Whether the seed last announced that the leaders of elections must hold a lease.
-    pub(super) needs_lease: bool,
     /// The earliest time of the next dial.
     pub(super) not_before: Instant,
     /// Grows with each failed session, and resets on a frame from the seed.
@@ -84,8 +82,12 @@ pub(super) struct Session {
     has_answered: bool,
     /// The minimum ping interval that the seed requested because it has many sessions.
     pub(super) min_ping_interval: Duration,
-    /// The lease length that the seed announced. Zero if it grants no leases.
+    /// The lease length that the seed announced. Zero if it has announced none.
     pub(super) lease: Duration,
+    /// Whether this peer has asked for leases.
+    pub(super) has_requested_lease: bool,
+    /// The estimated round trip of a ping.
+    pub(super) round_trip: Option<Duration>,
     /// Whether the seed last announced that it is the leader.
     pub(super) is_leader: bool,
     /// The last health score sent. It starts as healthy.
@@ -116,6 +118,8 @@ impl Session {
             has_answered: false,
             min_ping_interval: Duration::ZERO,
             lease: Duration::ZERO,
+            has_requested_lease: false,
+            round_trip: None,
             is_leader: false,
             sent_health_score: LocalHealth::HEALTHY,
             sent_warnings: Vec::new(),
@@ -135,7 +139,6 @@ impl Slot {
         Slot {
             state: SessionState::Down,
             session: Session::new(),
-            needs_lease: false,
             not_before: Instant::START,
             backoff: Backoff::new(REDIAL.get().0, REDIAL.get().1),
             is_in_use: true,
@@ -205,7 +208,7 @@ impl Slot {
     /// Marks the session as failed and schedules a redial. `jitter`, from 0 to 1, keeps the peers of a restarted seed
     /// from reconnecting together.
     ///
-    /// If the cluster uses a `lease`, the peer redials about as often as it would ping, because it needs the grant.
+    /// If the peer holds a `lease`, it redials about as often as it would ping, because it needs the grant.
     pub(super) fn handle_lost(&mut self, now: Instant, jitter: f64, lease: Option<Duration>) {
         self.state = SessionState::Down;
         self.is_unanswered = true;

@@ -118,11 +118,6 @@ impl SeedSlots {
         if slot.session.lease.is_zero() { usual } else { usual.min(slot.session.lease / PINGS_PER_LEASE) }
     }
 
-    /// Returns the number of connected seeds that grant leases.
-    pub(super) fn leasing_count(&self) -> usize {
-        self.slots.iter().filter(|slot| slot.is_up() && !slot.session.lease.is_zero()).count()
-    }
-
     /// Returns the shortest lease that a current seed announced on its latest session, even if that session has ended.
     pub(super) fn lease(&self) -> Option<Duration> {
         self.slots

@@ -224,7 +224,13 @@ fn reused_slot_keeps_nothing_of_its_former_seed() {
     announce(&mut sessions, &mut cx);
     let by = coterie_common::wire::message::SeedId(9);
     let time = Duration::from_secs(60);
-    let lease = Lease { nonce: 0, time, granted: Some(own), by, voters: vec![[by].into()] };
+    let lease = coterie_common::wire::message::Lease {
+        nonce: 0,
+        time,
+        granted: Some(own),
+        by,
+        voters: vec![[by].into()],
+    };
     sessions.leases.record(at(0), first_added, lease, own);
     sessions.clusters.record_claim(at(0), first_added, ClusterId([1; 16]), None);
     sessions.reasons.record(first_added, "refused the connection".to_owned());

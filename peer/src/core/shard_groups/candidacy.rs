@@ -336,13 +336,7 @@ impl OwnCandidacy {
     }
 
     /// Passes the new grants and requests of the group's topic to the application.
-    pub(super) fn follow(
-        &mut self,
-        cx: &mut Context,
-        me: MemberId,
-        state: &TopicState,
-        has_lease: bool,
-    ) -> TableOutcome {
+    pub(super) fn follow(&mut self, cx: &mut Context, me: MemberId, state: &TopicState) -> TableOutcome {
         let (Some(submission), Some(table)) = (&mut self.submitted, state.shard_table()) else {
             return TableOutcome::Consistent;
         };
@@ -387,7 +381,7 @@ impl OwnCandidacy {
                 (attempt.started_at, attempt.first_token) = (cx.now, Some(token));
             }
             let line = self.line("SHARDS_GRANTED", granted.len()).with("held", self.held());
-            let event = CandidacyEvent::Granted { member: me, needs_lease: has_lease, shards: granted };
+            let event = CandidacyEvent::Granted { member: me, shards: granted };
             cx.emit(Effect::Candidacy(self.id, event));
             cx.log(line);
         }

@@ -4,7 +4,7 @@
 //! It holds the shard until the application releases it, or until an *interruption* ends that number. An interrupted
 //! candidacy starts again under a new number, so no earlier grant can start work.
 //!
-//! With leases, a number lives within one unbroken lease. The seeds end a candidacy only while its member has no lease,
+//! A number lives within one unbroken lease. The seeds end a candidacy only while its member has no lease,
 //! so a stale topic never names a current number wrongly.
 //!
 //! `lost_work` delays the update that follows a loss. `pauses` decides when the work on a shard is failing. The peer then
@@ -18,9 +18,7 @@ use std::collections::BTreeMap;
 use coterie_common::base::limits::{
     CANDIDACIES_PER_MEMBER_MAX, DECLINED_SHARDS_MAX, RELEASE_WARNING_AFTER, RELEASES_PER_UPDATE_MAX,
 };
-use coterie_common::health::warnings::{
-    CANDIDACY_REFUSED, CANNOT_OWN_SHARDS, RELEASE_HANGS, SHARD_FAILING, WORKER_FAILING,
-};
+use coterie_common::health::warnings::{CANDIDACY_REFUSED, RELEASE_HANGS, SHARD_FAILING, WORKER_FAILING};
 use coterie_common::history::Claims;
 use coterie_common::state::record::{Record, Refusals, Topic};
 use coterie_common::state::shard_group::{FailingCandidacies, ShardTable, check_group};
@@ -285,11 +283,6 @@ impl ShardGroups {
         hands_over: bool,
     ) {
         let has_lease = self.lost.has_lease();
-        let lacks_lease = |it: &OwnCandidacy| !has_lease && topics.needs_lease(it.topic()) == Some(true);
-        let lacks_lease = self.candidacies.values().any(lacks_lease);
-        if lacks_lease {
-            self.interrupt(cx, LossReason::LeaseLapsed);
-        }
         self.pauses.poll(cx.now);
         let mut is_dispossessed = false;
         for candidacy in self.candidacies.values_mut() {
@@ -304,13 +297,12 @@ impl ShardGroups {
             }
             is_changed |= candidacy.poll_pauses(cx.now);
             let Some(me) = me else { continue };
-            match topics.state(candidacy.topic()).map(|state| candidacy.follow(cx, me, state, has_lease)) {
+            match topics.state(candidacy.topic()).map(|state| candidacy.follow(cx, me, state)) {
                 Some(TableOutcome::Dispossessed) => is_dispossessed = true,
                 Some(TableOutcome::RecordChanged) => is_changed = true,
                 Some(TableOutcome::Consistent) | None => {}
             }
-            // Without a push from a connected seed, the peer cannot know whether it needs a lease.
-            let may_submit = !hands_over && !lacks_lease && topics.needs_lease(candidacy.topic()).is_some();
+            let may_submit = !hands_over && has_lease && topics.state(candidacy.topic()).is_some();
             let table = topics.state(candidacy.topic()).and_then(|state| state.shard_table());
             if let Some(table) = table {
                 let group = &candidacy.topic().name;
@@ -343,13 +335,14 @@ impl ShardGroups {
                 cx.emit(Effect::Candidacy(id, CandidacyEvent::Withdrawn));
             }
         }
-        self.update_warnings(cx, lacks_lease);
+        self.update_warnings(cx);
     }
 
-    fn update_warnings(&self, cx: &mut Context, lacks_lease: bool) {
-        let reason =
-            || "it has no lease; check that it reaches all seeds and that all run with --lease".to_owned();
-        cx.set_warning(&CANNOT_OWN_SHARDS, lacks_lease.then(reason));
+    pub(crate) fn has_candidacies(&self) -> bool {
+        !self.candidacies.is_empty()
+    }
+
+    fn update_warnings(&self, cx: &mut Context) {
         let hanging = self.candidacies.values().find_map(|candidacy| {
             let shard = candidacy.requested_for(cx.now, RELEASE_WARNING_AFTER)?;
             let (group, seconds) = (&candidacy.topic().name, RELEASE_WARNING_AFTER.as_secs());

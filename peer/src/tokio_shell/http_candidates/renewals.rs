@@ -20,9 +20,7 @@ const HEARTBEAT_INTERVAL: (Duration, Duration) = (Duration::from_millis(10), Dur
 pub(super) struct Renewals {
     ttl: Duration,
     expires_at: Duration,
-    /// The latest end of any renewal.
-    valid_until: Duration,
-    /// The latest end of a renewal within a lease. No successor may start before it.
+    /// The latest end of a renewal. No successor may start before it.
     leased_until: Duration,
     /// When the client must have released everything, and why. No renewal reaches past it.
     release_by: Option<(Duration, LossReason)>,
@@ -30,8 +28,7 @@ pub(super) struct Renewals {
 
 impl Renewals {
     pub(super) fn new(now: Duration, ttl: Duration) -> Self {
-        let (valid_until, leased_until) = (Duration::ZERO, Duration::ZERO);
-        Renewals { ttl, expires_at: now + ttl, valid_until, leased_until, release_by: None }
+        Renewals { ttl, expires_at: now + ttl, leased_until: Duration::ZERO, release_by: None }
     }
 
     /// Records a request of the client, which shows that it does not hang.
@@ -39,19 +36,16 @@ impl Renewals {
         self.expires_at = now + self.ttl;
     }
 
-    /// Grants a renewal within the peer's lease, if it has one. Returns the time for which the client may act.
-    pub(super) fn grant(&mut self, now: Duration, lease_end: Option<Duration>) -> Duration {
-        let until = self.deadline().min(lease_end.unwrap_or(Duration::MAX));
-        self.valid_until = self.valid_until.max(until);
-        if lease_end.is_some() {
-            self.leased_until = self.leased_until.max(until);
-        }
+    /// Grants a renewal within the peer's lease. Returns the time for which the client may act.
+    pub(super) fn grant(&mut self, now: Duration, lease_end: Duration) -> Duration {
+        let until = self.deadline().min(lease_end);
+        self.leased_until = self.leased_until.max(until);
         until.saturating_sub(now) * VALID_PERCENT / 100
     }
 
     /// Returns whether an earlier renewal would let the client act on a new token after `lease_end`.
     pub(super) fn outlasts(&self, lease_end: Duration) -> bool {
-        self.valid_until > lease_end
+        self.leased_until > lease_end
     }
 
     /// Ends the candidate at `deadline` for `reason`, unless it must end sooner.
@@ -107,18 +101,11 @@ mod tests {
     #[test]
     fn renewal_ends_with_the_ttl_or_the_lease() {
         let mut renewals = Renewals::new(ms(1_000), ms(5_000));
-        assert_eq!(renewals.grant(ms(1_000), Some(ms(1_400))), ms(380));
+        assert_eq!(renewals.grant(ms(1_000), ms(1_400)), ms(380));
         assert_eq!(renewals.leased_until(), ms(1_400));
-        assert_eq!(renewals.grant(ms(1_000), Some(ms(60_000))), ms(4_750));
-        assert_eq!(renewals.grant(ms(2_000), Some(ms(1_900))), ms(0));
+        assert_eq!(renewals.grant(ms(1_000), ms(60_000)), ms(4_750));
+        assert_eq!(renewals.grant(ms(2_000), ms(1_900)), ms(0));
         assert_eq!(renewals.leased_until(), ms(6_000), "a shorter lease takes no renewal back");
-    }
-
-    #[test]
-    fn renewal_without_a_lease_delays_no_successor_and_covers_no_leased_token() {
-        let mut renewals = Renewals::new(ms(1_000), ms(5_000));
-        assert_eq!(renewals.grant(ms(1_000), None), ms(4_750));
-        assert_eq!(renewals.leased_until(), ms(0));
         assert!(renewals.outlasts(ms(5_999)) && !renewals.outlasts(ms(6_000)));
     }
 
@@ -136,7 +123,7 @@ mod tests {
         renewals.require_release(ms(3_000), LossReason::Drained);
         renewals.require_release(ms(4_000), LossReason::Left);
         renewals.postpone_expiry(ms(2_000));
-        assert_eq!(renewals.grant(ms(2_000), Some(ms(9_000))), ms(950));
+        assert_eq!(renewals.grant(ms(2_000), ms(9_000)), ms(950));
         assert_eq!(renewals.ending(ms(3_000)), Some(Ending::Lost(LossReason::Drained)));
         renewals.handle_all_released();
         assert_eq!(renewals.ending(ms(3_000)), None);

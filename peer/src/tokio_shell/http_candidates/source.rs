@@ -85,7 +85,6 @@ impl Ending {
 pub(super) enum Change {
     Granted {
         holdings: Vec<Holding>,
-        needs_lease: bool,
     },
     /// The client should release this shard. It has no time limit.
     ReleaseRequested(Holding),
@@ -257,10 +256,10 @@ impl Campaign {
                 return Change::Ended(Ending::Lost(self.loss().unwrap_or(LossReason::Left)));
             }
             match handle.wait_for(|state| *state != CampaignState::Waiting).await {
-                CampaignState::Leading { token, needs_lease, .. } => {
+                CampaignState::Leading { token, .. } => {
                     let holding = Holding { token, shard: None };
                     self.held = Some(holding);
-                    return Change::Granted { holdings: vec![holding], needs_lease };
+                    return Change::Granted { holdings: vec![holding] };
                 }
                 CampaignState::Rejected(rejection) => return Change::Ended(Ending::Rejected(rejection)),
                 CampaignState::Lost(LossReason::Left) => {
@@ -302,14 +301,13 @@ impl Candidacy {
                 }
             });
         }
-        let (mut holdings, mut needs_lease) = (Vec::new(), false);
+        let mut holdings = Vec::new();
         loop {
             match self.handle.poll_next(cx) {
                 Poll::Ready(Some(shard)) => {
-                    needs_lease |= shard.needs_lease();
                     holdings.push(self.watch(Arc::new(shard), ShardState::Owned));
                 }
-                _ if !holdings.is_empty() => return Poll::Ready(Change::Granted { holdings, needs_lease }),
+                _ if !holdings.is_empty() => return Poll::Ready(Change::Granted { holdings }),
                 Poll::Ready(None) => return Poll::Ready(Change::Ended(self.ending())),
                 Poll::Pending => return Poll::Pending,
             }

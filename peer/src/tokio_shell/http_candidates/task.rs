@@ -21,6 +21,9 @@ use super::source::{Change, Ending, Source};
 use crate::core::LossReason;
 use crate::tokio_shell::node::{DRAINED_LEADER_TIME_MAX, Handle, LeaveDelay};
 
+/// The grants for one round of pings end within this time of each other, and share a heartbeat.
+const SAME_GRANT: Duration = Duration::from_millis(20);
+
 /// The number of lines that may wait for a client: a grant and a request for every shard, and as many heartbeats.
 const UNSENT_EVENTS_MAX: usize = 3 * GROUP_SHARDS_MAX as usize;
 
@@ -82,7 +85,7 @@ pub(super) async fn run(
         peer,
         slot,
         held: BTreeMap::new(),
-        needs_lease: false,
+        announced_lease: Duration::ZERO,
         renewals: Renewals::new(now, ttl),
         heartbeat_at: now,
         is_stopping: false,
@@ -105,8 +108,8 @@ struct Candidate {
     slot: Slot,
     /// What the client holds, each with whether it was asked to release it.
     held: BTreeMap<Holding, bool>,
-    /// Whether what the client holds depends on the peer's lease.
-    needs_lease: bool,
+    /// The end of the peer's lease at the last heartbeat.
+    announced_lease: Duration,
     renewals: Renewals,
     heartbeat_at: Duration,
     is_stopping: bool,
@@ -126,7 +129,9 @@ impl Candidate {
                 return Err(Ending::Lost(LossReason::Left));
             }
             let now = self.check_deadline()?;
-            if now >= self.heartbeat_at {
+            let lease = self.peer.active_until().clone();
+            let renewed = lease.changed();
+            if now >= self.heartbeat_at || self.has_longer_lease(now) {
                 self.send_heartbeat(events)?;
             }
             let pause = self.heartbeat_at.min(self.renewals.deadline()).saturating_sub(now);
@@ -136,9 +141,10 @@ impl Candidate {
                 deadline = self.leave_delay.stop_requested(), if !self.is_stopping => {
                     self.handle_stop(events, deadline)?;
                 }
-                Some(request) = self.slot.requests.recv() => self.handle_request(request).await?,
+                Some(request) = self.slot.requests.recv() => self.handle_request(request)?,
                 change = self.source.next() => self.handle_change(events, change).await?,
                 () = sleep(pause) => {}
+                () = renewed, if !self.held.is_empty() => {}
             }
         }
     }
@@ -153,8 +159,16 @@ impl Candidate {
         self.peer.active_until().get().map(|(_, until)| until)
     }
 
+    /// Returns whether a new grant lets the client extend a deadline that the lease has limited. A client that waited for
+    /// the next heartbeat would lose its work in a shorter stall of this peer.
+    fn has_longer_lease(&self, now: Duration) -> bool {
+        let is_limited = !self.held.is_empty() && self.announced_lease < now + self.renewals.ttl();
+        is_limited && self.lease_end().is_some_and(|end| end > self.announced_lease + SAME_GRANT)
+    }
+
     fn send_heartbeat(&mut self, events: &Events) -> Result<(), Ending> {
         let lease_end = self.lease_end().filter(|_| !self.held.is_empty());
+        self.announced_lease = lease_end.unwrap_or_default();
         self.heartbeat_at = self.renewals.next_heartbeat(time_including_suspend(), lease_end);
         send(events, CandidateEvent::Heartbeat)
     }
@@ -194,16 +208,13 @@ impl Candidate {
 
     async fn handle_change(&mut self, events: &Events, change: Change) -> Result<(), Ending> {
         match change {
-            Change::Granted { holdings, needs_lease } => {
-                if needs_lease {
-                    self.record_work().await?;
-                }
-                // The client applies its deadline to the new tokens too. A renewal from before the cluster had leases
-                // may be too long for them.
-                if needs_lease && self.lease_end().is_none_or(|end| self.renewals.outlasts(end)) {
+            Change::Granted { holdings } => {
+                self.record_work().await?;
+                // The client applies its deadline to the new tokens too. A renewal under an earlier lease may be too long
+                // for them.
+                if self.lease_end().is_none_or(|end| self.renewals.outlasts(end)) {
                     return Err(Ending::Lost(LossReason::LeaseLapsed));
                 }
-                self.needs_lease = needs_lease;
                 self.held.extend(holdings.iter().map(|holding| (*holding, false)));
                 // A client that handles its lines in order then has a deadline when it starts the work.
                 self.send_heartbeat(events)?;
@@ -219,11 +230,11 @@ impl Candidate {
         }
     }
 
-    async fn handle_request(&mut self, request: Request) -> Result<(), Ending> {
+    fn handle_request(&mut self, request: Request) -> Result<(), Ending> {
         match request {
             Request::Renew(sender, reply) => {
                 self.check_declaration(sender.as_deref());
-                let _ = reply.send(Ok(self.renew().await?));
+                let _ = reply.send(Ok(self.renew()?));
             }
             Request::Release(stopped, reply) => {
                 let _ = reply.send(self.release(&stopped));
@@ -244,11 +255,7 @@ impl Candidate {
         self.process.take_if(|declared| !sender.is_some_and(|it| declared.is_same_and_running(it)));
     }
 
-    async fn renew(&mut self) -> Result<Duration, Ending> {
-        // The cluster may have got leases since the grant.
-        if !self.held.is_empty() && self.lease_end().is_some() {
-            self.record_work().await?;
-        }
+    fn renew(&mut self) -> Result<Duration, Ending> {
         let now = self.check_deadline()?;
         // Read the lease before the states. After a loss, the core waits only for the leases from before that loss.
         let lease_end = self.lease_end();
@@ -257,11 +264,8 @@ impl Candidate {
         }
         self.renewals.postpone_expiry(now);
         self.slot.table.renewals.fetch_add(1, Ordering::Relaxed);
-        // A leadership from before the cluster had leases depends on them from its first lease on.
-        self.needs_lease |= lease_end.is_some();
-        // A candidate that holds nothing cannot know whether its first token will need a lease.
-        let may_act = !self.held.is_empty() && (lease_end.is_some() || !self.needs_lease);
-        Ok(if may_act { self.renewals.grant(now, lease_end) } else { Duration::ZERO })
+        let lease_end = lease_end.filter(|_| !self.held.is_empty());
+        Ok(lease_end.map_or_default(|end| self.renewals.grant(now, end)))
     }
 
     fn release(&mut self, stopped: &[StoppedWork]) -> Result<(), CandidateError> {

@@ -41,13 +41,18 @@ impl ActiveUntil {
         (is_same && time_including_suspend() < until).then_some((Incarnation(incarnation), until))
     }
 
+    /// Returns whether the peer has ever been active.
+    pub fn has_begun(&self) -> bool {
+        self.0.incarnation.load(Ordering::Acquire) != 0
+    }
+
     /// Returns a future that completes when the peer next renews or drops its lease, counted from this call. It does
     /// not complete merely because the expiry passes.
     pub fn changed(&self) -> impl Future<Output = ()> + '_ {
         self.0.written.notified()
     }
 
-    fn set(&self, incarnation: Incarnation, until: Duration) {
+    pub(super) fn set(&self, incarnation: Incarnation, until: Duration) {
         if self.0.incarnation.load(Ordering::Acquire) != incarnation.0 {
             self.0.until.store(0, Ordering::Release);
             self.0.incarnation.store(incarnation.0, Ordering::Release);

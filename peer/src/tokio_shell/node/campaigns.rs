@@ -1,8 +1,8 @@
 //! The application's handles to its campaigns, and the node's table of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use coterie_common::KnownLeaders;
@@ -20,6 +20,7 @@ use crate::core::{CampaignId, CampaignState, Input, LossReason};
 enum Request {
     Start(CampaignId, String, Published),
     LeaseExpired(CampaignId),
+    Lease,
     Resign(CampaignId),
     Fail(CampaignId),
     Explain(CampaignId, String),
@@ -46,9 +47,18 @@ pub struct Elections {
     last_id: Arc<AtomicU64>,
     leaders: watch::Receiver<KnownLeaders>,
     lease: ActiveUntil,
+    lease_requested_at: Arc<OnceLock<Duration>>,
 }
 
 impl Elections {
+    /// Makes the peer ask for a lease without a campaign. Returns the time of the first call, on the clock that includes suspend.
+    pub fn request_lease(&self) -> Duration {
+        *self.lease_requested_at.get_or_init(|| {
+            let _ = self.requests.send(Request::Lease);
+            time_including_suspend()
+        })
+    }
+
     /// Starts a campaign in `election`. Dropping the result resigns.
     pub fn campaign(&self, election: String) -> CampaignHandle {
         self.start(election, false)
@@ -114,7 +124,7 @@ impl CampaignHandle {
     /// Like [`state`](Self::state), but a drained leader leads until it resigns. It may finish its work meanwhile.
     pub fn state_ignoring_drain(&self) -> CampaignState {
         let state = self.state.borrow().clone();
-        if let CampaignState::Leading { member, needs_lease: true, .. } = state
+        if let CampaignState::Leading { member, .. } = state
             && self.lease.get().is_none_or(|(incarnation, _)| incarnation != member.incarnation)
             && !self.has_resigned.load(Ordering::Acquire)
             && !self.has_lapsed.swap(true, Ordering::AcqRel)
@@ -241,8 +251,13 @@ impl CampaignTable {
     pub(super) fn new(lease: ActiveUntil) -> (Self, Elections) {
         let (sender, requests) = mpsc::unbounded_channel();
         let (leaders, receiver) = watch::channel(KnownLeaders::default());
-        let elections =
-            Elections { requests: sender, last_id: Arc::default(), leaders: receiver, lease: lease.clone() };
+        let elections = Elections {
+            requests: sender,
+            last_id: Arc::default(),
+            leaders: receiver,
+            lease: lease.clone(),
+            lease_requested_at: Arc::default(),
+        };
         (
             CampaignTable {
                 requests,
@@ -314,6 +329,7 @@ impl CampaignTable {
                 Input::Campaign(id, election)
             }
             Request::LeaseExpired(id) => Input::LeaseExpired(id),
+            Request::Lease => Input::RequestLease,
             Request::Resign(id) => Input::Resign(id),
             Request::Fail(id) => Input::FailCampaign(id),
             Request::Explain(id, text) => Input::ExplainCampaign(id, text),
@@ -382,7 +398,7 @@ mod tests {
         let Some(Input::Campaign(id, _)) = table.next().await else { panic!("the campaign did not start") };
         let member =
             MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(5) };
-        table.set_state(id, CampaignState::Leading { member, token: 6, needs_lease: true });
+        table.set_state(id, CampaignState::Leading { member, token: 6 });
         for _ in 0..2 {
             assert_eq!(campaign.state(), CampaignState::Lost(LossReason::LeaseLapsed));
         }
@@ -394,14 +410,16 @@ mod tests {
 
     #[tokio::test]
     async fn dropped_leadership_resigns_after_a_delay_or_before_the_next_campaign() {
-        let (mut table, elections) = CampaignTable::new(ActiveUntil::default());
+        let lease = ActiveUntil::default();
+        lease.set(Incarnation(5), Duration::MAX);
+        let (mut table, elections) = CampaignTable::new(lease);
         let member =
             MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(5) };
         let mut next = None;
         for campaigns_again in [false, true] {
             let campaign = elections.campaign("jobs".to_owned());
             let Some(Input::Campaign(id, _)) = table.next().await else { panic!("no campaign started") };
-            table.set_state(id, CampaignState::Leading { member, token: 6, needs_lease: false });
+            table.set_state(id, CampaignState::Leading { member, token: 6 });
             drop(campaign);
             next = campaigns_again.then(|| elections.campaign("jobs".to_owned()));
             let at_once = poll_fn(|cx| Poll::Ready(pin!(table.next()).poll(cx))).await;
@@ -432,7 +450,7 @@ mod tests {
             MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(5) };
         for _ in 0..2 {
             let Some(Input::Campaign(id, _)) = table.next().await else { panic!("no campaign started") };
-            table.set_state(id, CampaignState::Leading { member, token: 6, needs_lease: false });
+            table.set_state(id, CampaignState::Leading { member, token: 6 });
         }
         for _ in 0..2 {
             table.drain_leaders(Duration::ZERO);

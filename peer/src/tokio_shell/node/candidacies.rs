@@ -301,11 +301,11 @@ impl CandidacyTable {
         let Some(published) = self.candidacies.get_mut(&id) else { return };
         let last = match event {
             CandidacyEvent::Joined => return drop(published.state.send_replace(CandidacyState::Joined)),
-            CandidacyEvent::Granted { member, needs_lease, shards } => {
+            CandidacyEvent::Granted { member, shards } => {
                 let offer = |(index, token)| {
                     let (sender, state) = watch::channel(ShardState::Owned);
                     published.shards.insert(index, (token, sender));
-                    let lease = needs_lease.then(|| self.lease.clone());
+                    let lease = self.lease.clone();
                     let (has_lapsed, requests) = (AtomicBool::new(false), self.requests.0.clone());
                     let shard = ShardHandle {
                         candidacy: id,

@@ -42,7 +42,7 @@ impl SeedContact {
         self.state.borrow().has_quorum
     }
 
-    /// Returns whether the seeds grant leases and this member has none.
+    /// Returns whether this member wants a lease and has none.
     pub fn lacks_lease(&self) -> bool {
         self.state.borrow().lacks_lease
     }
@@ -52,7 +52,7 @@ impl SeedContact {
         self.state.borrow().has_leaders()
     }
 
-    /// Waits until the peer has the leaders and any lease that the seeds grant, or has stopped.
+    /// Waits until the peer has the leaders and any lease that it wants, or has stopped.
     pub(super) async fn settled(&self) {
         let _ = self.state.clone().wait_for(|state| state.has_leaders() && !state.lacks_lease).await;
     }

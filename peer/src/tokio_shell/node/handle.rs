@@ -198,7 +198,7 @@ impl Handle {
         &self.seed_contact
     }
 
-    /// Waits until the peer has the leaders and any lease that the seeds grant, or has stopped.
+    /// Waits until the peer has the leaders and any lease that it wants, or has stopped.
     pub async fn settled(&self) {
         if !self.seed_contact.has_leaders() {
             // The next regular ping may be a second away.

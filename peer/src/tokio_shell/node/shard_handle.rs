@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use coterie_common::{Incarnation, MemberId};
+use coterie_common::MemberId;
 use tokio::sync::{mpsc, watch};
 
 use super::activity::ActiveUntil;
@@ -29,8 +29,8 @@ pub struct ShardHandle {
     pub(super) index: u32,
     pub(super) token: u64,
     pub(super) member: MemberId,
-    /// The lease on which the ownership depends, if any.
-    pub(super) lease: Option<ActiveUntil>,
+    /// The lease on which the ownership depends.
+    pub(super) lease: ActiveUntil,
     /// Whether a caller has found the lease expired. The shard stays lost, even if the lease is renewed.
     pub(super) has_lapsed: AtomicBool,
     /// Whether the application has reported a failure of the work.
@@ -71,23 +71,16 @@ impl ShardHandle {
         }
     }
 
-    /// Returns whether the ownership ends with the peer's lease.
-    #[cfg(feature = "cli")]
-    pub(crate) fn needs_lease(&self) -> bool {
-        self.lease.is_some()
-    }
-
     /// Returns the state at this moment. It reads the clock, so the ownership ends with its lease even if the peer's
     /// thread is stalled.
     pub fn state(&self) -> ShardState {
         let is_stopped = self.state.has_changed().is_err();
         let state = *self.state.borrow();
         let is_released = self.is_released.load(Ordering::Acquire);
-        let active = |lease: &ActiveUntil| -> Option<Incarnation> { Some(lease.get()?.0) };
         if !matches!(state, ShardState::Lost(_))
             && !is_stopped
             && !is_released
-            && self.lease.as_ref().is_some_and(|lease| active(lease) != Some(self.member.incarnation))
+            && self.lease.get().is_none_or(|(incarnation, _)| incarnation != self.member.incarnation)
             && !self.has_lapsed.swap(true, Ordering::AcqRel)
         {
             // A release would claim that the caller has already stopped its work.

@@ -9,7 +9,6 @@ use coterie_common::wire::message::{BallotId, Cause, DeathReport, JurorVote, Sta
 use coterie_common::{Address, Backoff, Instant, MemberId, RejectReason};
 use rand::RngExt;
 
-use super::lease_wait::LeaseWait;
 use crate::core::Counter;
 use crate::core::ballot::Ballot;
 use crate::core::context::Context;
@@ -53,7 +52,6 @@ pub(super) struct DeathBallot {
     pub(super) stages: Stages,
     /// The backoff between retries.
     pub(super) backoff: Backoff,
-    pub(super) lease_wait: LeaseWait,
     /// Whether at least one round has started.
     pub(super) has_started: bool,
     /// Whether a peer reported a broken connection while the seeds were voting on the member's silence.
@@ -137,10 +135,10 @@ impl DeathBallot {
         waited: Duration,
     ) -> bool {
         assert_eq!(reply.vote.ballot, self.id, "vote for another ballot");
-        let waited = waited.min(cx.now.since(self.started_at)).as_millis();
-        reply.age_ms = reply.age_ms.saturating_add(u64::try_from(waited).unwrap_or(u64::MAX));
+        reply.add_delay(waited.min(cx.now.since(self.started_at)));
         let age_max = cx.evidence_age_max(dead.address).as_millis();
-        let is_evidence = reply.vote.finding.is_dead() == Some(true) && u128::from(reply.age_ms) <= age_max;
+        let is_fresh = reply.waits_for_lease() || u128::from(reply.age_ms) <= age_max;
+        let is_evidence = reply.vote.finding.is_dead() == Some(true) && is_fresh;
         if reply.rejection.is_none() && !is_evidence {
             cx.count(Counter::VotesWithoutEvidence);
             reply.rejection = Some(RejectReason::CannotProbe.into());
@@ -195,7 +193,6 @@ mod tests {
             jurors: Vec::new(),
             stages: Stages::default(),
             backoff: Backoff::new(BALLOT_BACKOFF.get().0, BALLOT_BACKOFF.get().1),
-            lease_wait: LeaseWait::default(),
             has_started: true,
             broke_since: false,
         };

@@ -32,7 +32,6 @@ use coterie_common::{
 
 use super::ballot_limit::{BallotLimit, BallotLimiter};
 use super::death_ballot::{BALLOT_BACKOFF, BallotState, DeathBallot, Report};
-use super::lease_wait::LeaseWait;
 use super::pending_removals::PendingRemovals;
 use super::reports;
 use crate::core::Counter;
@@ -154,7 +153,6 @@ impl Deaths {
             jurors: Vec::new(),
             stages,
             backoff: Backoff::new(BALLOT_BACKOFF.get().0, BALLOT_BACKOFF.get().1),
-            lease_wait: LeaseWait::default(),
             has_started: starts_now,
             broke_since: false,
         };
@@ -226,11 +224,12 @@ impl Deaths {
 
     /// Cancels the queued, unreported ballots about members that have reappeared. After all members were absent, these
     /// ballots would otherwise use up the ballot limit and delay real deaths.
-    pub(crate) fn withdraw(&mut self, cx: &mut Context, is_absent: impl Fn(MemberId, Cause) -> bool) {
+    pub(crate) fn withdraw(&mut self, cx: &mut Context, is_absent: impl Fn(MemberId) -> bool) {
         let before = self.open.len();
         self.open.retain(|dead, open| {
             let is_reported = !open.requests.is_empty();
-            is_reported || !matches!(open.state, BallotState::Waiting(_)) || is_absent(*dead, open.cause)
+            let is_queued = matches!(open.state, BallotState::Waiting(_));
+            is_reported || !is_queued || open.cause != Cause::Absent || is_absent(*dead)
         });
         (self.open.len()..before).for_each(|_| cx.count(Counter::BallotsWithdrawn));
     }
@@ -248,9 +247,6 @@ impl Deaths {
         let ballot = new_ballot(cx, registry, dead);
         let Some(open) = self.open.get_mut(&dead) else { panic!("no open ballot about {dead}") };
         assert_ne!(open.state, BallotState::Voting, "the seeds are already voting on {dead}");
-        if !open.ballot.waits_for_lease() {
-            open.lease_wait = LeaseWait::default();
-        }
         open.id = id;
         open.ballot = ballot;
         open.state = BallotState::Voting;
@@ -302,11 +298,7 @@ impl Deaths {
     /// Updates the ballots in which the seeds are voting. Marks those that passed, schedules retries for the undecided
     /// ones, and returns the rejected ones. The caller closes those.
     #[must_use]
-    pub(crate) fn poll_verdicts(
-        &mut self,
-        cx: &mut Context,
-        registry: &Registry,
-    ) -> Vec<(MemberId, Rejection)> {
+    pub(crate) fn poll_verdicts(&mut self, cx: &mut Context) -> Vec<(MemberId, Rejection)> {
         let mut rejected = Vec::new();
         for (dead, open) in &mut self.open {
             if open.state != BallotState::Voting {
@@ -349,10 +341,10 @@ impl Deaths {
                         };
                         open.state = BallotState::Waiting(cx.now + pause);
                     }
-                    if open.ballot.waits_for_lease()
+                    if let Some(end) = open.ballot.first_grant_end()
                         && let BallotState::Waiting(until) = &mut open.state
                     {
-                        *until = (*until).min(open.lease_wait.next_round(cx, registry));
+                        *until = (*until).min(end);
                     }
                 }
             }
@@ -528,7 +520,6 @@ mod tests {
             jurors: Vec::new(),
             stages: Stages::default(),
             backoff: Backoff::new(BALLOT_BACKOFF.get().0, BALLOT_BACKOFF.get().1),
-            lease_wait: LeaseWait::default(),
             has_started: true,
             broke_since: false,
         };

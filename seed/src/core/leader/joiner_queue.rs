@@ -11,7 +11,6 @@ use coterie_common::base::limits::REGISTRATION_TIME_MAX;
 use coterie_common::wire::message::Joiner;
 use coterie_common::{Address, Instant, RunId};
 
-use super::lease_wait::LeaseWait;
 use crate::core::request::RequestId;
 
 /// A FIFO queue of joiners, indexed by address and run ID.
@@ -26,22 +25,15 @@ struct Waiting {
     joiner: Joiner,
     /// The requests to answer, without duplicates.
     requests: Vec<RequestId>,
-    lease_wait: LeaseWait,
     /// When the requests time out. A repeated request extends it.
     until: Instant,
 }
 
 impl JoinerQueue {
     /// Appends a joiner that is not queued yet.
-    pub(super) fn push(
-        &mut self,
-        now: Instant,
-        joiner: Joiner,
-        requests: Vec<RequestId>,
-        lease_wait: LeaseWait,
-    ) {
+    pub(super) fn push(&mut self, now: Instant, joiner: Joiner, requests: Vec<RequestId>) {
         let key = (joiner.address, joiner.run_id);
-        let waiting = Waiting { joiner, requests, lease_wait, until: now + REGISTRATION_TIME_MAX.get() };
+        let waiting = Waiting { joiner, requests, until: now + REGISTRATION_TIME_MAX.get() };
         let before = self.waiting.insert(key, waiting);
         assert!(before.is_none(), "{} is already queued", key.0);
         self.order.push_back(key);
@@ -57,11 +49,11 @@ impl JoinerQueue {
     }
 
     /// Removes and returns the first joiner that has not timed out.
-    pub(super) fn pop(&mut self, now: Instant) -> Option<(Joiner, Vec<RequestId>, LeaseWait)> {
+    pub(super) fn pop(&mut self, now: Instant) -> Option<(Joiner, Vec<RequestId>)> {
         loop {
             let waiting = self.waiting.remove(&self.order.pop_front()?);
             if let Some(waiting) = waiting.filter(|waiting| now < waiting.until) {
-                return Some((waiting.joiner, waiting.requests, waiting.lease_wait));
+                return Some((waiting.joiner, waiting.requests));
             }
         }
     }
@@ -103,26 +95,23 @@ mod tests {
     #[test]
     fn repeated_request_keeps_queue_position() {
         let mut queue = JoinerQueue::default();
-        queue.push(Instant::START, joiner(1), vec![request(1)], LeaseWait::default());
-        queue.push(Instant::START, joiner(2), vec![request(2)], LeaseWait::default());
+        queue.push(Instant::START, joiner(1), vec![request(1)]);
+        queue.push(Instant::START, joiner(2), vec![request(2)]);
         assert!(queue.add_requests(Instant::START, &joiner(1), &[request(3), request(1)]));
         assert!(!queue.add_requests(Instant::START, &joiner(3), &[request(4)]));
         queue.verify();
-        assert_eq!(
-            queue.pop(Instant::START),
-            Some((joiner(1), vec![request(1), request(3)], LeaseWait::default()))
-        );
-        assert_eq!(queue.pop(Instant::START), Some((joiner(2), vec![request(2)], LeaseWait::default())));
+        assert_eq!(queue.pop(Instant::START), Some((joiner(1), vec![request(1), request(3)])));
+        assert_eq!(queue.pop(Instant::START), Some((joiner(2), vec![request(2)])));
         assert_eq!(queue.pop(Instant::START), None);
     }
 
     #[test]
     fn expired_joiner_is_skipped() {
         let mut queue = JoinerQueue::default();
-        queue.push(Instant::START, joiner(1), vec![request(1)], LeaseWait::default());
+        queue.push(Instant::START, joiner(1), vec![request(1)]);
         let later = Instant::START + REGISTRATION_TIME_MAX.get();
-        queue.push(later, joiner(2), vec![request(2)], LeaseWait::default());
-        assert_eq!(queue.pop(later), Some((joiner(2), vec![request(2)], LeaseWait::default())));
+        queue.push(later, joiner(2), vec![request(2)]);
+        assert_eq!(queue.pop(later), Some((joiner(2), vec![request(2)])));
         assert_eq!(queue.len(), 0);
     }
 }

@@ -1,18 +1,17 @@
-//! Ballots on ending the campaigns of members that have had no lease for several periods.
+//! Ballots on ending the campaigns of members whose lease has ended.
 //!
-//! Such a member may still answer probes, so it is not declared dead. It cannot lead either, and it may be unable to
-//! withdraw.
+//! Such a member cannot work, so its work moves without a probe. It stays a member until the seeds find it dead.
 //!
 //! A seed that has voted yes grants the member no lease until it has asked the leader, and that query cancels the
 //! ballot. A yes vote therefore holds for as long as its ballot is open. Ballots need no timeout and no "no" votes: the
 //! leader repeats the proposal to the seeds that have not voted.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use coterie_common::wire::message::{BallotId, Lapse, LapseProposal, SeedId, Vote};
 use coterie_common::{Instant, MemberId};
 
-use super::lease_wait;
 use super::pending_removals::PendingRemovals;
 use crate::core::Counter;
 use crate::core::ballot::BallotNumbers;
@@ -36,7 +35,7 @@ struct LapseBallot {
 }
 
 impl Lapses {
-    /// Keeps one ballot open for each of `lapsed`, and closes all others. Returns the proposals that are due, each with
+    /// Keeps one ballot open for each of `lapsed`, which has the length of each lease, and closes all others. Returns the proposals that are due, each with
     /// its receiver.
     #[must_use]
     pub(crate) fn poll(
@@ -45,12 +44,16 @@ impl Lapses {
         numbers: &mut BallotNumbers,
         registry: &Registry,
         pending_removals: &PendingRemovals,
-        lapsed: &[Lapse],
+        lapsed: &BTreeMap<MemberId, (Lapse, Duration)>,
     ) -> Vec<(SeedId, LapseProposal)> {
-        self.0
-            .retain(|_, open| lapsed.contains(&open.proposal.lapse) && open.voters == registry.voter_sets());
+        self.0.retain(|member, open| {
+            lapsed
+                .get(member)
+                .filter(|_| !pending_removals.contains(*member))
+                .is_some_and(|(lapse, _)| open.is_current(registry, open.proposal.ballot, *lapse))
+        });
         let mut due = Vec::new();
-        for lapse in lapsed.iter().filter(|lapse| !pending_removals.contains(lapse.member)) {
+        for (lapse, lease) in lapsed.values().filter(|(lapse, _)| !pending_removals.contains(lapse.member)) {
             let open = self.0.entry(lapse.member).or_insert_with(|| LapseBallot {
                 proposal: LapseProposal { ballot: numbers.next(), lapse: *lapse, commit: registry.applied() },
                 voters: registry.voter_sets().to_vec(),
@@ -58,7 +61,8 @@ impl Lapses {
                 send_at: cx.now,
             });
             if cx.now >= open.send_at {
-                open.send_at = cx.now + lease_wait::pause(cx, registry);
+                // A seed drops the proposal when it renews its grant. It gets another before that grant can end.
+                open.send_at = cx.now + *lease / 2;
                 let missing = open.tally.lacks_yes_from(&open.voters);
                 due.extend(missing.into_iter().map(|seed| (seed, open.proposal)));
             }
@@ -92,6 +96,11 @@ impl Lapses {
     /// Closes the ballot about `member` and discards its votes, because a seed is about to grant it a lease.
     pub(crate) fn cancel(&mut self, member: MemberId) {
         self.0.remove(&member);
+    }
+
+    /// Returns when the next proposal must be repeated.
+    pub(crate) fn next_resend(&self) -> Option<Instant> {
+        self.0.values().map(|open| open.send_at).min()
     }
 
     /// Returns the number of open ballots.

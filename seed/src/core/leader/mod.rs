@@ -12,9 +12,9 @@
 mod ballot_limit;
 mod death_ballot;
 mod deaths;
+mod holder_requests;
 mod joiner_queue;
 mod lapses;
-mod lease_wait;
 mod own_requests;
 mod pending_removals;
 mod reachability;
@@ -29,7 +29,6 @@ use coterie_common::{Instant, MemberId};
 pub(crate) use ballot_limit::BallotLimit;
 pub(crate) use death_ballot::Report;
 pub(crate) use deaths::{ClosedBallot, Suspicion};
-pub(crate) use lease_wait::LeaseWait;
 pub(crate) use registrations::{RegistrationOutcome, RegistrationStart};
 pub(crate) use reports::too_many_votes;
 pub(crate) use seed_changes::{SeedChangeStart, check as check_seed_change};
@@ -54,6 +53,7 @@ pub(crate) struct Leader {
     pub(crate) registrations: Registrations,
     pub(crate) deaths: Deaths,
     pub(crate) lapses: Lapses,
+    pub(crate) holder_requests: holder_requests::HolderRequests,
     pub(crate) reachability: ReachabilityBallots,
     pub(crate) pending_removals: PendingRemovals,
     pub(crate) own_requests: OwnRequests,

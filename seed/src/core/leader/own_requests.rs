@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::wire::message::OwnRequest;
+use coterie_common::MemberId;
+use coterie_common::wire::message::{OwnAction, OwnRequest};
 
 use crate::core::context::Context;
 use crate::core::entry::Body;
@@ -34,6 +35,18 @@ impl OwnRequests {
     /// caller reopens it for each of them if the member still exists.
     pub(crate) fn close(&mut self, own_request: &OwnRequest) -> Vec<RequestId> {
         self.0.remove(own_request).unwrap_or_default()
+    }
+
+    /// Returns the members whose proposed requests list a campaign or a candidacy.
+    pub(crate) fn candidates(&self) -> impl Iterator<Item = MemberId> {
+        let is_candidate = |request: &&OwnRequest| match &request.action {
+            OwnAction::Campaigns(update) | OwnAction::FailedCampaigns { update, .. } => {
+                !update.campaigns.is_empty()
+            }
+            OwnAction::Record(update) => !update.record.candidacies().is_empty(),
+            OwnAction::Leave(_) | OwnAction::Update(_) | OwnAction::Services(_) => false,
+        };
+        self.0.keys().filter(is_candidate).map(OwnRequest::member)
     }
 
     /// Returns the number of proposed requests.

@@ -57,6 +57,7 @@ impl PendingRemovals {
             | Body::SeedKey { .. }
             | Body::Secure(_)
             | Body::Lease(_)
+            | Body::Holder { .. }
             | Body::LargeViews
             | Body::Reachability(_)
             | Body::Renewal { .. }

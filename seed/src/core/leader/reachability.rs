@@ -24,7 +24,7 @@ const CLEARING_BACKOFF: Knob<(Duration, Duration)> =
     Knob::new("CLEARING_BACKOFF", (Duration::from_millis(250), Duration::from_secs(4)));
 
 /// How long a mark that withdraws no instance waits after a broken connection. A witness usually proves the exit within
-/// this time, and the crash then costs one entry, as it does without leases.
+/// this time, and the crash then costs one entry.
 const WITNESS_TIME: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Default)]

@@ -14,7 +14,7 @@
 //! the address first, the leader retries the ballot against the new member.
 //!
 //! A join that replaces a member with a lease has to wait until the lease ends. The leader keeps such a ballot open and
-//! repeats it, so that the seeds do not renew the lease in between.
+//! repeats it when a grant ends, so that the seeds do not renew the lease in between.
 //!
 //! There is no limit per address, because each session is rate-limited.
 
@@ -25,7 +25,6 @@ use coterie_common::wire::message::{Answer, BallotId, Joiner, RegisterProposal, 
 use coterie_common::{Address, Incarnation, Instant, MemberId, RejectReason, Rejection, RunId};
 
 use super::joiner_queue::{JoinerQueue, merge_requests};
-use super::lease_wait::LeaseWait;
 use super::pending_removals::PendingRemovals;
 use crate::core::Counter;
 use crate::core::ballot::{Ballot, BallotNumbers, Proposal, Verdict};
@@ -57,7 +56,6 @@ struct RegistrationBallot {
     ballot: Ballot,
     /// The requests to answer, without duplicates.
     requests: Vec<RequestId>,
-    lease_wait: LeaseWait,
     stage: Stage,
 }
 
@@ -97,7 +95,7 @@ pub(crate) enum RegistrationOutcome {
     /// The join was rejected. The caller answers these requests.
     Rejected(Vec<RequestId>, Rejection),
     /// The ballot is out of date. The caller registers the joiner again.
-    Outdated(Joiner, Vec<RequestId>, LeaseWait),
+    Outdated(Joiner, Vec<RequestId>),
 }
 
 impl Registrations {
@@ -110,7 +108,6 @@ impl Registrations {
         registry: &Registry,
         joiner: Joiner,
         requests: Vec<RequestId>,
-        lease_wait: LeaseWait,
     ) -> RegistrationStart {
         let key = (joiner.address, joiner.run_id);
         if let Some(ballot) = self.by_joiner.get(&key).and_then(|id| self.open.get_mut(id)) {
@@ -130,9 +127,9 @@ impl Registrations {
             return RegistrationStart::Answered(requests, Answer::Rejected(rejection));
         }
         if self.has_capacity() && self.queue.len() == 0 {
-            return self.start_ballot(cx, numbers.next(), registry, joiner, requests, lease_wait);
+            return self.start_ballot(cx, numbers.next(), registry, joiner, requests);
         }
-        self.queue.push(cx.now, joiner, requests, lease_wait);
+        self.queue.push(cx.now, joiner, requests);
         RegistrationStart::Waits
     }
 
@@ -144,11 +141,10 @@ impl Registrations {
         numbers: &mut BallotNumbers,
         registry: &Registry,
     ) -> Option<RegistrationStart> {
-        let (joiner, requests, lease_wait) =
-            if self.has_capacity() { self.queue.pop(cx.now)? } else { return None };
+        let (joiner, requests) = if self.has_capacity() { self.queue.pop(cx.now)? } else { return None };
         Some(match answer_if_member(registry, &joiner) {
             Some(answer) => RegistrationStart::Answered(requests, answer),
-            None => self.start_ballot(cx, numbers.next(), registry, joiner, requests, lease_wait),
+            None => self.start_ballot(cx, numbers.next(), registry, joiner, requests),
         })
     }
 
@@ -165,14 +161,12 @@ impl Registrations {
         registry: &Registry,
         joiner: Joiner,
         requests: Vec<RequestId>,
-        lease_wait: LeaseWait,
     ) -> RegistrationStart {
         let replaces = registry.at(joiner.address).map_or(Incarnation::NONE, |member| member.id.incarnation);
         let ends = cx.now + cx.ballot_time(joiner.address);
         let ballot = Ballot::new(registry.voter_sets().to_vec(), ends);
         self.by_joiner.insert((joiner.address, joiner.run_id), id);
-        let open =
-            RegistrationBallot { joiner, replaces, ballot, requests, lease_wait, stage: Stage::Voting };
+        let open = RegistrationBallot { joiner, replaces, ballot, requests, stage: Stage::Voting };
         let proposal = open.proposal(registry, id);
         self.open.insert(id, open);
         self.voting += 1;
@@ -194,7 +188,6 @@ impl Registrations {
     pub(crate) fn count_vote(
         &mut self,
         cx: &mut Context,
-        registry: &Registry,
         pending_removals: &mut PendingRemovals,
         reply: VoteReply,
     ) -> RegistrationOutcome {
@@ -206,7 +199,7 @@ impl Registrations {
             cx.count(Counter::VotesOutOfPlace);
             return RegistrationOutcome::Open;
         }
-        self.poll(cx, registry, pending_removals, id)
+        self.poll(cx, pending_removals, id)
     }
 
     /// Polls a ballot, and proposes its entry if it has passed.
@@ -214,7 +207,6 @@ impl Registrations {
     pub(crate) fn poll(
         &mut self,
         cx: &mut Context,
-        registry: &Registry,
         pending_removals: &mut PendingRemovals,
         id: BallotId,
     ) -> RegistrationOutcome {
@@ -241,8 +233,7 @@ impl Registrations {
                 cx.propose(Body::Join { ballot: id, joiner, replaces, votes });
                 RegistrationOutcome::Open
             }
-            Verdict::Undecided(_) if open.ballot.waits_for_lease() => {
-                let until = open.lease_wait.next_round(cx, registry);
+            Verdict::Undecided(_) if let Some(until) = open.ballot.first_grant_end() => {
                 open.stage = Stage::WaitsForLease(until);
                 self.voting -= 1;
                 self.retries.insert((until, id));
@@ -264,11 +255,9 @@ impl Registrations {
     #[must_use]
     pub(crate) fn take_for_retry(&mut self, cx: &mut Context, id: BallotId) -> RegistrationOutcome {
         match self.take(id) {
-            Some(RegistrationBallot { joiner, requests, lease_wait, stage, .. }) => {
+            Some(RegistrationBallot { joiner, requests, .. }) => {
                 cx.count(Counter::AdmissionsRetried);
-                let is_waiting = matches!(stage, Stage::WaitsForLease(_));
-                let lease_wait = if is_waiting { lease_wait } else { LeaseWait::default() };
-                RegistrationOutcome::Outdated(joiner, requests, lease_wait)
+                RegistrationOutcome::Outdated(joiner, requests)
             }
             None => RegistrationOutcome::Open,
         }

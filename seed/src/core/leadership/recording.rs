@@ -63,11 +63,12 @@ impl Leadership {
         }
     }
 
-    /// Proposes the configured lease duration if it exceeds the recorded one, because seeds grant no lease longer than
-    /// the log allows. Duplicates have no effect.
-    pub(crate) fn propose_lease(&self, cx: &mut Context, registry: &Registry) {
-        if self.leads() && registry.lease() < cx.config.lease {
-            cx.propose(Body::Lease(cx.config.lease));
+    /// Proposes the offered lease if it exceeds the recorded one, because seeds grant no lease longer than the log allows.
+    /// The default length is recorded only if the cluster `has_holders`. Duplicates have no effect.
+    pub(crate) fn propose_lease(&self, cx: &mut Context, registry: &Registry, has_holders: bool) {
+        let lease = if has_holders { registry.offered_lease(cx.config.lease) } else { cx.config.lease };
+        if self.leads() && registry.lease() < lease {
+            cx.propose(Body::Lease(lease));
         }
     }
 }

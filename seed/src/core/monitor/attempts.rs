@@ -53,6 +53,8 @@ struct Series {
     worked: Duration,
     /// The number of plain releases in a row by one member.
     releases: u32,
+    /// The last holders whose leases have lapsed.
+    lapsed: [Option<MemberId>; FAILURES_MIN as usize],
     holder: Option<MemberId>,
     changed_at: Timestamp,
 }
@@ -63,8 +65,8 @@ enum End {
     Failure,
     /// The member has died.
     Death(MemberId),
-    /// The seeds have ended the work of a live member that has no lease.
-    Lapse,
+    /// The member's lease has ended. It may have died.
+    Lapse(MemberId),
     /// The member has released a shard without a request, and without a stated failure.
     Release(MemberId),
     OnPurpose,
@@ -83,7 +85,7 @@ impl End {
             // In a new cluster, each candidate may be named once before its first lease arrives.
             _ if claim == Some(ClaimKind::NoLeaseYet) => (End::OnPurpose, None),
             EventCause::Member(member, Died(..) | Replaced) => (End::Death(member), Some(member)),
-            EventCause::Member(member, NoLease) => (End::Lapse, Some(member)),
+            EventCause::Member(member, NoLease) => (End::Lapse(member), Some(member)),
             EventCause::Update(member, Failed) => (End::Failure, Some(member)),
             EventCause::Update(member, Released) if is_stated || is_declined => (End::Failure, Some(member)),
             EventCause::Update(member, Released) => (End::Release(member), Some(member)),
@@ -96,7 +98,7 @@ impl Series {
     /// Ends the present attempt. The first one of a series has an unknown length.
     fn end(&mut self, end: End, moment: Moment) {
         let length = self.holder.map_or(Duration::ZERO, |_| moment.at.since(self.changed_at));
-        let is_failure = matches!(end, End::Failure | End::Death(_) | End::Lapse);
+        let is_failure = matches!(end, End::Failure | End::Death(_) | End::Lapse(_));
         self.worked = if is_failure { Duration::ZERO } else { self.worked.saturating_add(length) };
         if length >= ATTEMPT_MAX || self.worked >= RECOVERY_MIN || matches!(end, End::Release(_)) {
             self.failures = 0;
@@ -106,10 +108,16 @@ impl Series {
                 self.releases.saturating_add(1)
             }
             End::Release(_) => 1,
-            End::Failure | End::Death(_) | End::Lapse | End::OnPurpose => 0,
+            End::Failure | End::Death(_) | End::Lapse(_) | End::OnPurpose => 0,
         };
         // A rolling update kills one holder after the other, but none that it has started itself.
-        let is_old = matches!(end, End::Death(member) if member.incarnation.0 < self.first.0);
+        let is_old = matches!(end, End::Death(it) | End::Lapse(it) if it.incarnation.0 < self.first.0);
+        // The lease of a killed holder ends before its removal, but only once.
+        let is_old = is_old && !matches!(end, End::Lapse(member) if self.lapsed.contains(&Some(member)));
+        if let End::Lapse(member) = end {
+            self.lapsed.rotate_right(1);
+            self.lapsed[0] = Some(member);
+        }
         if is_failure && self.failures == 0 {
             (self.failures, self.first, self.length) = (1, moment.epoch, length);
         } else if is_failure && !is_old {
@@ -153,7 +161,7 @@ impl Attempts {
             series.end(if is_own { end } else { End::OnPurpose }, moment);
             (series.holder, series.changed_at) = (holder, moment.at);
         }
-        if let (End::Failure | End::Death(_) | End::Lapse, Some(member)) = (end, member) {
+        if let (End::Failure | End::Death(_) | End::Lapse(_), Some(member)) = (end, member) {
             work.last_failure = Some((member, event.cause, event.claim.clone()));
         }
     }
@@ -333,12 +341,14 @@ mod tests {
     }
 
     #[test]
-    fn lapse_of_an_old_member_continues_a_series() {
-        let mut run = Run::default();
-        run.wait(12).pass(failed(member(0)), None, member(1));
-        run.wait(27).pass(EventCause::Member(member(1), MemberEvent::NoLease), None, member(2));
-        run.wait(6).pass(failed(member(2)), None, member(0));
-        assert_eq!(run.span('f'), Some((45, 54)));
+    fn repeated_lapses_fail_and_those_of_a_rolling_update_do_not() {
+        let lapsed = |joined| EventCause::Member(member(joined), MemberEvent::NoLease);
+        let (mut flapping, mut update) = (Run::default(), Run::default());
+        for round in 0..5 {
+            flapping.wait(10).pass(lapsed(round % 2), None, member((round + 1) % 2));
+            update.wait(10).pass(lapsed(round), None, member(round + 1));
+        }
+        assert_eq!((flapping.span('f'), update.span('f')), (Some((40, 30)), None));
     }
 
     #[test]

@@ -41,16 +41,7 @@ fn join(hints: impl IntoIterator<Item = Option<String>>) -> Option<String> {
 impl Evidence<'_> {
     /// Adds a hint to each of `problems` whose description does not state the cause.
     pub(crate) fn explain_all(&self, problems: &mut [Problem]) {
-        // Without leases every program fails, so the last one to do so is not the cause.
-        let no_leases =
-            problems.iter().find(|it| it.kind == kinds::NO_LEASES.name).map(|it| it.detail.clone());
-        let of_work = [kinds::ELECTION_BLOCKED.name, kinds::SHARDS_BLOCKED.name];
-        for problem in problems {
-            match &no_leases {
-                Some(cause) if of_work.contains(&problem.kind.as_str()) => problem.explain(Some(cause)),
-                _ => self.explain(problem),
-            }
-        }
+        problems.iter_mut().for_each(|problem| self.explain(problem));
     }
 
     fn explain(&self, problem: &mut Problem) {

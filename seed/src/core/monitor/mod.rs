@@ -55,8 +55,6 @@ pub(crate) struct Monitor {
     /// The last report for each connected seed, and the earliest time of the next.
     pub(crate) sent: BTreeMap<SeedId, (SeedReport, Instant)>,
     pub(crate) last_outage: Option<SeedOutage>,
-    /// The last term in which this seed has led, and whether too few seeds granted leases at its last review.
-    pub(crate) noted_leases: Option<(u64, bool)>,
     /// When the list is next computed without a request. `None` until the shell starts the monitor.
     pub(crate) review_at: Option<Instant>,
     /// The start of each listed problem, by its kind and its key.

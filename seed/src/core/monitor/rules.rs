@@ -11,7 +11,7 @@ use coterie_common::state::pinned::without_advice;
 use coterie_common::wire::message::{Affected, Problem, SeedReport};
 use coterie_common::{Address, Epoch, MemberId, Tags, Timestamp, format_tags, majority};
 
-use super::seeds::{LEASE, NO_LEASE, NOT_TOLERANT, SeedState};
+use super::seeds::{NOT_TOLERANT, SeedState};
 use crate::core::registry::{InstanceCounts, Registry};
 
 /// This many deaths, each within the given time of the next, count as one loss. Two do if they were the last with a tag.
@@ -55,26 +55,13 @@ pub(crate) fn of_seeds(seeds: &[SeedState<'_>], listed: usize) -> Vec<Problem> {
         let problem = Problem::new(&kinds::SETTINGS_DIFFER, option, &summary).affecting(fewest.as_slice());
         problems.push(problem.with_detail(&format!("{summary}: {}", each.join("; "))));
     }
-    let without_lease =
-        settings.get(LEASE).filter(|values| values.len() > 1).and_then(|values| values.get(NO_LEASE));
-    let without_lease = without_lease.map_or(&[][..], Vec::as_slice);
     let voters = seeds.iter().filter(|seed| seed.is_voter);
-    let available = voters.clone().filter(|seed| seed.is_available);
-    let granting = available.clone().filter(|seed| !without_lease.contains(&seed.name)).count();
-    let (voters, available) = (voters.count(), available.count());
-    if granting < majority(voters) && available >= majority(voters) {
-        let summary = "too few seeds grant leases, so no leader or shard owner can work";
-        let (needed, names) = (majority(voters), without_lease.join(", "));
-        let detail =
-            format!("{summary}: a lease needs {needed} of {voters} seeds, and {LEASE} is missing on {names}");
-        problems
-            .push(Problem::new(&kinds::NO_LEASES, "", summary).with_detail(&detail).affecting(without_lease));
-    }
-    problems.extend(of_fault_tolerance(listed, voters, available, granting));
+    let available = voters.clone().filter(|seed| seed.is_available).count();
+    problems.extend(of_fault_tolerance(listed, voters.count(), available));
     problems
 }
 
-fn of_fault_tolerance(listed: usize, voters: usize, available: usize, granting: usize) -> Option<Problem> {
+fn of_fault_tolerance(listed: usize, voters: usize, available: usize) -> Option<Problem> {
     let cause = if voters == 1 && listed == 1 {
         return Some(Problem::new(
             &kinds::SINGLE_SEED,
@@ -83,8 +70,6 @@ fn of_fault_tolerance(listed: usize, voters: usize, available: usize, granting: 
         ));
     } else if available == majority(voters) {
         format!("a quorum needs {available} of {}, and no more are available", counted(voters, "voting seed"))
-    } else if granting == majority(voters) {
-        format!("a lease needs {granting} of {voters} seeds, and no more grant one")
     } else {
         return None;
     };
@@ -271,7 +256,7 @@ mod tests {
     fn different_settings_name_the_minority_or_every_tied_seed() {
         let named = |leases: &[&str]| {
             let report = |lease: &&str| SeedReport {
-                settings: [(LEASE.to_owned(), (*lease).to_owned())].into(),
+                settings: [("--lease".to_owned(), (*lease).to_owned())].into(),
                 ..SeedReport::default()
             };
             let reports: Vec<_> = leases.iter().map(report).collect();

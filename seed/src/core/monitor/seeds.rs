@@ -7,7 +7,7 @@ use coterie_common::health::wording::{counted, listed};
 use coterie_common::wire::message::{LateGrant, Observations, SeedId, SeedReport};
 use coterie_common::{MemberId, majority};
 
-/// The setting of the lease, and its value on a seed that grants none.
+/// The setting of the lease, and its value on a seed that grants none. That is possible only at cluster version 8.
 pub(crate) const LEASE: &str = "--lease";
 pub(crate) const NO_LEASE: &str = "none";
 

@@ -35,6 +35,8 @@ impl Registry {
             ))
         } else if let Some(member) = readmitted {
             Err(format!("{} was removed but is still a member", member.id))
+        } else if let Some(former) = self.holders().find(|member| self.member(*member).is_none()) {
+            Err(format!("{former} was removed but still holds a lease"))
         } else if revocations::max_per_seed(self) > REVOCATIONS_KEPT {
             Err(format!("too many pending revocations ({})", self.revocations.len()))
         } else {

@@ -1,7 +1,7 @@
 //! The campaigns of all elections.
 //!
 //! Each election is a queue in commit order, and its first campaign leads. A campaign leaves the queue only when its
-//! member ends it, is removed or has long had no lease, so a later campaign never displaces a leader.
+//! member ends it, is removed or has no lease, so a later campaign never displaces a leader.
 //!
 //! A campaign's token is the index of the entry that added it, and one entry can add several to a queue. From version 6,
 //! a campaign that would lead without a higher token than its predecessor gets the index of the entry that makes it lead.

@@ -28,7 +28,7 @@ use super::tokens::renewed_tokens::RenewedTokens;
 use super::tokens::reusable::ReusableTokens;
 use super::tombstones::Tombstones;
 use super::voters::Voters;
-use super::{Death, Marks, Registry, drains};
+use super::{Death, Marks, Registry, drains, holders};
 
 /// The name of an empty section that exists only if large views are enabled.
 const LARGE_VIEWS: &str = "large views";
@@ -97,6 +97,7 @@ impl Serialize for Registry {
             records,
             marks,
             drains,
+            holders,
             recorded_tokens,
             history,
             predecessors,
@@ -135,6 +136,7 @@ impl Serialize for Registry {
                     .chain([(KnownTokens::SECTION.to_owned(), to_bytes(known_tokens))])
                     .chain(section(Marks::SECTION, marks))
                     .chain(section(drains::SECTION, drains))
+                    .chain(section(holders::SECTION, holders))
                     .chain(recorded_tokens.sections())
                     .chain(section(History::SECTION, history))
                     .chain(section(StoppedElections::SECTION, &elections.stopped))
@@ -221,6 +223,7 @@ impl<'de> Deserialize<'de> for Registry {
                     marks,
                     history,
                     drains: take_section(&mut sections, drains::SECTION).map_err(D::Error::custom)?,
+                    holders: take_section(&mut sections, holders::SECTION).map_err(D::Error::custom)?,
                     recorded_tokens: RecordedTokens::take_from(&mut sections).map_err(D::Error::custom)?,
                     records: Records::from_sections(sections).map_err(D::Error::custom)?,
                     renewed_tokens,

@@ -17,6 +17,7 @@ mod drains;
 mod elections;
 mod encoding;
 mod history;
+mod holders;
 mod instances;
 mod limits;
 mod marks;
@@ -53,6 +54,7 @@ use coterie_common::{
 };
 use serde::{Deserialize, Serialize};
 
+pub(crate) use holders::ANY_LEASE;
 pub use marks::Marks;
 pub use records::Records;
 pub(super) use seed_set::SeedSet;
@@ -102,6 +104,8 @@ pub struct Registry {
     records: Records,
     marks: Marks,
     drains: BTreeMap<MemberId, DrainCause>,
+    /// The longest lease that each holder may get.
+    holders: BTreeMap<MemberId, Duration>,
     history: history::History,
     ended: Tombstones,
     admissions: Admissions,
@@ -137,10 +141,7 @@ impl Registry {
             _ if self.cluster.is_none() => {
                 rejected(RejectReason::BadRequest, "the cluster has not bootstrapped")
             }
-            Body::Upgrade(version) => {
-                self.version = self.version.max(*version);
-                Applied::Upgraded
-            }
+            Body::Upgrade(version) => self.upgrade(*version),
             _ if entry.version > self.version => {
                 rejected(RejectReason::BadRequest, "the entry needs a higher cluster version")
             }
@@ -182,6 +183,7 @@ impl Registry {
                 Applied::Updated
             }
             Body::Lease(time) => self.voters.record_lease(*time),
+            Body::Holder { member, time } => self.record_holder(*member, *time),
             Body::Lapse { ballot, lapse, votes } => self.apply_lapse(index, *ballot, *lapse, votes),
             Body::Reachability(records) => self.apply_reachability(index, records, &mut changes),
         };
@@ -345,7 +347,7 @@ impl Registry {
 
     fn update_record(&mut self, index: u64, member: &Member, update: &RecordUpdate) -> Result<(), Rejection> {
         let bounds = self.known_tokens.bounds(member.id.address);
-        self.records.update(index, member, update, self.instance_budget(), bounds)
+        self.records.update(index, self.version, member, update, self.instance_budget(), bounds)
     }
 
     fn update_tags(
@@ -436,6 +438,7 @@ impl Registry {
         self.ended.add(&member, epoch, ending);
         self.marks.remove_member(member.id);
         self.drains.remove(&member.id);
+        self.holders.remove(&member.id);
         self.reusable_tokens.remove_member(epoch.0, address);
         self.renewed_tokens.remove_member(epoch.0, address);
         self.recorded_tokens.revoked_renewals.remove(&address);
@@ -525,17 +528,6 @@ impl Registry {
     /// Returns the index at which the voters or their keys last changed after bootstrap, or 0 if they never did.
     pub fn voters_changed_at(&self) -> u64 {
         self.voters.changed_at
-    }
-
-    /// Returns the longest lease that any seed may have granted, or zero if leases were never enabled.
-    pub fn lease(&self) -> Duration {
-        self.voters.lease
-    }
-
-    /// Returns the longest lease that a member may hold, as far as a seed with the `configured` lease can know. Its log
-    /// may lack the entry that recorded a longer lease, but the seeds share their configuration.
-    pub fn longest_lease(&self, configured: Duration) -> Duration {
-        self.lease().max(configured)
     }
 
     /// Returns the voter sets. There are two during joint consensus.

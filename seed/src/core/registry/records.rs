@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use coterie_common::state::record::{Record, RecordKind, RecordUpdate, Topic, TopicChanges};
 use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
-use coterie_common::{Epoch, EventLine, Member, MemberId, Rejection};
+use coterie_common::{Epoch, EventLine, Member, MemberId, Rejection, Version};
 
 use super::instances::{Instances, Usage};
 use super::record_store::{EntryContext, RecordStore};
@@ -70,6 +70,7 @@ impl Records {
     pub(super) fn update(
         &mut self,
         index: u64,
+        version: Version,
         member: &Member,
         update: &RecordUpdate,
         budget: Usage,
@@ -81,7 +82,7 @@ impl Records {
                 Record::ShardGroups(_) | Record::FailingShardGroups(_) => {
                     self.shard_groups.update(index, member, &update.record, bounds);
                 }
-                Record::PauseTolerance(millis) => self.tolerances.set(member.id, *millis),
+                Record::PauseTolerance(millis) => self.tolerances.set(version, member.id, *millis),
                 Record::Instances(instances) => {
                     self.instances.update(index, member.id, update.sequence, instances, budget, bounds);
                 }

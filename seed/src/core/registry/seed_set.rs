@@ -43,6 +43,7 @@ impl SeedSet<'_> {
             | Body::Deaths(_)
             | Body::Revoke(_)
             | Body::Lease(_)
+            | Body::Holder { .. }
             | Body::LargeViews
             | Body::Renewal { .. }
             | Body::Actor(_)

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use coterie_common::MemberId;
 use coterie_common::base::limits::{DEATHS_KEPT, PAUSE_TOLERANCE_MAX};
 use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
+use coterie_common::{MemberId, Version};
 use serde::{Deserialize, Serialize};
 
 use super::record_store::RecordStore;
 
-/// The tolerances of the members that have one.
+/// The tolerances of the members that have stated one.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tolerances {
     current: BTreeMap<MemberId, Duration>,
@@ -30,9 +30,10 @@ impl Tolerances {
         self.current.get(&member).or_else(removed).copied()
     }
 
-    pub(super) fn set(&mut self, member: MemberId, millis: u32) {
+    /// Records a statement. From version 9, a zero is stored, because it overrides the seeds' default.
+    pub(super) fn set(&mut self, version: Version, member: MemberId, millis: u32) {
         match millis {
-            0 => self.current.remove(&member),
+            0 if version < Version::NINTH => self.current.remove(&member),
             _ => self.current.insert(member, Duration::from_millis(millis.into())),
         };
     }
@@ -78,7 +79,7 @@ mod tests {
             |number| MemberId { address: "10.0.0.1:1".parse().unwrap(), incarnation: Incarnation(number) };
         let mut all = Tolerances::default();
         for number in 0..DEATHS_KEPT as u64 + 2 {
-            all.set(id(number), 6_000);
+            all.set(Version::LATEST, id(number), 6_000);
             all.remove_member(0, id(number), number == 5);
         }
         let mut stored = Tolerances::default();

@@ -37,7 +37,7 @@ pub(super) struct Voters {
     sets: Vec<BTreeSet<SeedId>>,
     /// The index at which the voters or their keys last changed after bootstrap, or 0 if they never did.
     pub(super) changed_at: u64,
-    /// The longest lease that any voter may have granted, or zero if leases were never enabled.
+    /// The longest lease that any voter may have granted, or zero before the first grant.
     pub(super) lease: Duration,
 }
 

@@ -39,7 +39,7 @@ impl Seed {
         let lease = self.longest_lease();
         // No member has this ID, so only the wait for grants that this seed cannot know of applies.
         let unknown = MemberId { address, incarnation: Incarnation::NONE };
-        self.voter.leases.has_granted(self.cx.now, unknown, lease).then(|| {
+        (self.cx.now < self.voter.leases.grant_end(unknown, lease)).then(|| {
             let detail = format!("members of the former cluster may hold a lease of {lease:?}");
             Rejection::new(RejectReason::LeaseGranted, detail)
         })

@@ -6,7 +6,7 @@ use coterie_common::wire::message::{
     Answer, ForwardedRequest, Joiner, MeshMessage, OwnRequest, Revocation, SeedId, Subject, VoteReply,
 };
 use coterie_common::{
-    EventLine, Finding, HostEvidence, MemberId, ProbeTarget, RejectReason, Rejection, Wire,
+    EventLine, Finding, HostEvidence, MemberId, ProbeTarget, RejectReason, Rejection, Version, Wire,
 };
 
 use crate::core::Counter;
@@ -14,11 +14,14 @@ use crate::core::Seed;
 use crate::core::ballot::Proposal;
 use crate::core::entry::Body;
 use crate::core::leader::{
-    BallotLimit, ClosedBallot, Leader, LeaseWait, RegistrationOutcome, RegistrationStart, Report,
-    SeedChangeStart, Suspicion,
+    BallotLimit, ClosedBallot, Leader, RegistrationOutcome, RegistrationStart, Report, SeedChangeStart,
+    Suspicion,
 };
 use crate::core::request::RequestId;
 use crate::core::voter::{DraftVote, Permission, ProbeOutcome, VoteInputs};
+
+/// The assumed rest of a grant if a seed of 0.5.0 withholds its vote. Such a seed does not say when its grant ends.
+const UNSTATED_GRANT_MS: u64 = 500;
 
 impl Seed {
     pub(super) fn handle_mesh_message(&mut self, from: SeedId, message: MeshMessage) {
@@ -45,8 +48,12 @@ impl Seed {
             MeshMessage::MemberReturned(member) => self.handle_member_returned(member),
             // A seed may send only its own vote.
             MeshMessage::Vote(reply) if reply.vote.seed != from => self.cx.count(Counter::VotesOfOthers),
-            MeshMessage::Vote(reply) => {
+            MeshMessage::Vote(mut reply) => {
                 self.leadership.record_vote(from);
+                if reply.waits_for_lease() && self.leadership.versions_of(&self.cx, from).max < Version::NINTH
+                {
+                    reply.age_ms = UNSTATED_GRANT_MS;
+                }
                 self.handle_vote(reply);
             }
             // The sender may have learned of an election before this seed.
@@ -63,6 +70,7 @@ impl Seed {
             MeshMessage::LeaderGone { term, last } => {
                 self.leadership.handle_leader_gone(&self.cx, &self.registry, from, term, last);
             }
+            MeshMessage::HolderRequest { member, time } => self.handle_holder_request(from, member, time),
             MeshMessage::VotePending { member, number } => self.handle_vote_pending(from, member, number),
             MeshMessage::NoVotePending { member, number, term } => {
                 self.handle_no_vote_pending(from, member, 0, Permission { number, term });
@@ -87,7 +95,7 @@ impl Seed {
         }
         match forwarded {
             ForwardedRequest::Register(joiner) => {
-                self.open_registration(joiner, vec![request], LeaseWait::default());
+                self.open_registration(joiner, vec![request]);
             }
             ForwardedRequest::Own(own_request) => self.open_own_request(own_request, request),
             ForwardedRequest::Revoke(Revocation { seed, revoked, .. })
@@ -263,7 +271,7 @@ impl Seed {
         match reply.vote.subject {
             Subject::Admission { .. } => {
                 let Leader { registrations, pending_removals, .. } = &mut self.leader;
-                let outcome = registrations.count_vote(&mut self.cx, &self.registry, pending_removals, reply);
+                let outcome = registrations.count_vote(&mut self.cx, pending_removals, reply);
                 self.handle_registration_outcome(outcome);
             }
             Subject::Death(dead) => self.leader.deaths.count_vote(&mut self.cx, dead, reply),
@@ -295,12 +303,12 @@ impl Seed {
         }
     }
 
-    pub(super) fn open_registration(&mut self, joiner: Joiner, requests: Vec<RequestId>, wait: LeaseWait) {
+    pub(super) fn open_registration(&mut self, joiner: Joiner, requests: Vec<RequestId>) {
         if let Some(rejection) = self.former_leases_delay_join(joiner.address) {
             return self.reply_to_all(requests, &Answer::Rejected(rejection));
         }
         let Leader { registrations, numbers, .. } = &mut self.leader;
-        let opened = registrations.open(&self.cx, numbers, &self.registry, joiner, requests, wait);
+        let opened = registrations.open(&self.cx, numbers, &self.registry, joiner, requests);
         self.handle_registration_start(opened);
     }
 
@@ -320,16 +328,14 @@ impl Seed {
             RegistrationOutcome::Rejected(requests, rejection) => {
                 self.reply_to_all(requests, &Answer::Rejected(rejection));
             }
-            RegistrationOutcome::Outdated(joiner, requests, wait) => {
-                self.open_registration(joiner, requests, wait);
-            }
+            RegistrationOutcome::Outdated(joiner, requests) => self.open_registration(joiner, requests),
         }
     }
 
     pub(in crate::core) fn poll_registrations(&mut self) {
         while let Some(id) = self.leader.registrations.next_due(self.cx.now) {
             let Leader { registrations, pending_removals, .. } = &mut self.leader;
-            let outcome = registrations.poll(&mut self.cx, &self.registry, pending_removals, id);
+            let outcome = registrations.poll(&mut self.cx, pending_removals, id);
             self.handle_registration_outcome(outcome);
         }
         while let Some(opened) =
@@ -368,7 +374,7 @@ impl Seed {
         }
         loop {
             // Close the rejected ballots first, to make room for queued ones.
-            for (dead, rejection) in self.leader.deaths.poll_verdicts(&mut self.cx, &self.registry) {
+            for (dead, rejection) in self.leader.deaths.poll_verdicts(&mut self.cx) {
                 if rejection.reason == RejectReason::Alive && self.registry.marks().is_unreachable(dead) {
                     self.reject_death(dead, &Rejection::returned_from_pause());
                     self.handle_member_returned(dead);

@@ -6,7 +6,7 @@
 //!   |                   |                    | <----------------------- Vote |  does not wait for its grant
 //! ```
 //!
-//! A report replaces only the wait for the member's lease. The seeds still probe, vote and commit, so a witness cannot
+//! A report replaces only the wait for the member's lease and pause tolerance. The seeds still probe, vote and commit, so a witness cannot
 //! remove a member that answers.
 
 use coterie_common::base::limits::BALLOTS_MAX;
@@ -40,8 +40,10 @@ impl Seed {
     pub(super) fn handle_exit(&mut self, report: &ExitReport) -> bool {
         let ExitReport { statement, witness, .. } = report;
         let member = statement.member;
-        // A removed member holds no lease, so late copies end here.
-        if !self.can_hold_lease(member) {
+        // Nothing waits for a removed member, so late copies end here.
+        if self.registry.member(member).is_none()
+            || !self.can_hold_lease(member) && !self.has_pause_tolerance(member)
+        {
             return false;
         }
         if self.registry.cluster() != Some(statement.cluster)

@@ -1,6 +1,6 @@
 //! Decides when a seed that has just started passes its health check.
 //!
-//! An operator restarts the next seed as soon as this one is ready. The members then depend on this seed's grants, so
+//! An operator restarts the next seed as soon as this one is ready. The holders then depend on this seed's grants, so
 //! the health check waits for them. The wait is bounded, because a dead or partitioned member never asks for a grant.
 
 use coterie_common::Instant;

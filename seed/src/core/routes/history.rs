@@ -17,6 +17,7 @@ impl Seed {
         }
         let mut part = self.registry.history(query);
         self.registry.attribute_to_outages(&mut part);
+        self.registry.attribute_to_deaths(&mut part);
         let answer = HistoryMessage::Answer(Box::new(part));
         self.sessions.send(&mut self.cx, id, SessionMessage::History(answer));
     }

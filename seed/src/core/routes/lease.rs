@@ -1,7 +1,7 @@
 //! Leases: a member knows from the seeds' grants for how long it remains a member.
 //!
 //! ```text
-//! member                      seed                                       leader
+//! holder                      seed                                       leader
 //!   | Ping -------------------> | VotePending: can my vote remove it? ---> | no ballot or entry that removes it
 //!   | <-- Pong, Lease(none)     | <------------------------- NoVotePending |
 //!   | <-- Lease(granted)        | supports no removal of the member until the grant ends
@@ -17,59 +17,55 @@
 
 use std::time::Duration;
 
-use coterie_common::base::knob::Knob;
-use coterie_common::base::limits::{BALLOTS_MAX, PINGS_PER_LEASE};
-use coterie_common::wire::message::{Cause, Lease, MeshMessage, SeedId};
-use coterie_common::{Address, Incarnation, Member, MemberId, RejectReason, Rejection, RunId, Wire};
+use coterie_common::wire::message::{Lease, MeshMessage, SeedId};
+use coterie_common::{Address, Incarnation, Instant, MemberId, RejectReason, Rejection, Wire};
 
-use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
-use crate::core::leader::Suspicion;
 use crate::core::voter::Permission;
 
-/// The number of ping intervals without a renewal after which the leader suspects a member with a lease. It starts
-/// before the lease ends, because the probes take longer than the remainder. The minimum is 2, because the latest ping
-/// may still be in transit.
-const SUSPECT_AFTER_PINGS: Knob<u32> = Knob::new("SUSPECT_AFTER_PINGS", 3).at_least(2);
-
 impl Seed {
-    /// Returns the lease that this seed grants. It never exceeds the lease in the log, from which a restarted seed
-    /// learns how long its forgotten grants may last.
-    pub(super) fn lease(&self) -> Duration {
-        self.cx.config.lease.min(self.registry.lease())
+    /// Returns the lease that this seed grants `member`, or `None` if it grants none. It never exceeds the lengths in the
+    /// log, from which a restarted seed learns how long its forgotten grants may last.
+    pub(super) fn lease_of(&self, member: MemberId) -> Option<Duration> {
+        let offered = self.registry.offered_lease(self.cx.config.lease).min(self.registry.lease());
+        Some(offered.min(self.registry.lease_limit(member)?)).filter(|time| !time.is_zero())
     }
 
-    /// Sends a lease message in response to a ping, if leases are enabled. It contains a grant if this seed may give
-    /// one.
+    /// Sends a lease message in response to a ping, if the member holds or wants a lease. It contains a grant if this seed
+    /// may give one.
     pub(super) fn send_lease(&mut self, to: SessionId, nonce: u64) {
-        if self.sessions.is_json(to) {
-            return;
-        }
-        self.sessions.set_ungranted_ping(to, Some(nonce));
-        if !self.grant_for_last_ping(to) && !self.lease().is_zero() {
-            self.emit_lease(to, nonce, None);
+        let recorded = self.sessions.member_on(to).and_then(|member| self.registry.lease_limit(member));
+        let limit = recorded.or_else(|| self.wanted_lease(to)).filter(|_| !self.sessions.is_json(to));
+        self.sessions.set_ungranted_ping(to, limit.and(Some(nonce)));
+        let Some(limit) = limit else { return };
+        let time = limit.min(self.registry.offered_lease(self.cx.config.lease));
+        if !self.grant_for_last_ping(to) && !time.is_zero() {
+            self.emit_lease(to, nonce, time, None);
         }
     }
 
     /// Grants a lease for the last ping on a session, if that ping has none yet and this seed may give one. Returns
     /// whether it did. A late grant is safe, because the seed counts from the grant and the member from the ping.
     pub(super) fn grant_for_last_ping(&mut self, to: SessionId) -> bool {
-        let time = self.lease();
         let (Some(nonce), Some(member)) = (self.sessions.ungranted_ping(to), self.sessions.member_on(to))
         else {
             return false;
         };
-        let may_grant =
-            !time.is_zero() && !self.registry.is_outdated() && self.registry.is_voter(self.leadership.me());
-        let is_granted = may_grant
-            && self.registry.member(member).is_some_and(|member| member.wire == Wire::Native)
-            && self.try_grant(member, time);
+        if self.registry.member(member).is_none_or(|member| member.wire != Wire::Native) {
+            return false;
+        }
+        let Some(time) = self.lease_of(member) else {
+            self.request_holder(to, member);
+            return false;
+        };
+        let may_grant = !self.registry.is_outdated() && self.registry.is_voter(self.leadership.me());
+        let is_granted = may_grant && self.try_grant(member, time);
         if is_granted {
             self.sessions.set_ungranted_ping(to, None);
             // A member of the previous release needs the cluster version first, and the ping may precede the bootstrap.
             self.sessions.send_cluster_version(&mut self.cx, &self.registry, to);
-            self.emit_lease(to, nonce, Some(member.incarnation));
+            self.emit_lease(to, nonce, time, Some(member.incarnation));
         }
         is_granted
     }
@@ -79,12 +75,14 @@ impl Seed {
     /// Call it after the leaders are pushed. A member whose campaigns have ended must learn that before it is active.
     pub(super) fn grant_after_apply(&mut self) {
         // This only saves a scan of all sessions after each commit.
-        if self.lease().is_zero() {
+        if self.registry.offered_lease(self.cx.config.lease).is_zero() {
             return;
         }
         self.voter.leases.allow_deferred(self.cx.now, self.registry.applied());
         for (session, member) in self.sessions.with_ungranted_ping().collect::<Vec<_>>() {
-            if !self.voter.leases.has_query(member) {
+            let leases = &self.voter.leases;
+            let is_unrecorded = leases.has_requested(member) && self.lease_of(member).is_none();
+            if !leases.has_query(member) && !is_unrecorded {
                 self.grant_for_last_ping(session);
             }
         }
@@ -97,17 +95,18 @@ impl Seed {
         }
     }
 
-    fn emit_lease(&mut self, to: SessionId, nonce: u64, granted: Option<Incarnation>) {
+    fn emit_lease(&mut self, to: SessionId, nonce: u64, time: Duration, granted: Option<Incarnation>) {
         let voters = self.registry.voter_sets().to_vec();
-        let lease = Lease { nonce, time: self.lease(), granted, by: self.leadership.me(), voters };
+        let lease = Lease { nonce, time, granted, by: self.leadership.me(), voters };
         self.cx.emit(Effect::Grant { to, lease });
     }
 
-    /// Returns whether this process has granted a lease to every native member. True without leases.
+    /// Returns whether this process has granted a lease to every native holder.
     pub(super) fn has_granted_to_all(&self) -> bool {
-        let is_served =
-            |member: &Member| member.wire == Wire::Json || self.voter.leases.has_ever_granted(member.id);
-        self.lease().is_zero() || self.registry.members().all(|member| is_served(member))
+        let native = self.registry.members().filter(|member| member.wire == Wire::Native);
+        native
+            .map(|member| member.id)
+            .all(|id| self.lease_of(id).is_none() || self.voter.leases.has_ever_granted(id))
     }
 
     /// Returns the longest lease that this seed may have granted, also in an earlier run with other options.
@@ -115,19 +114,27 @@ impl Seed {
         self.registry.longest_lease(self.cx.config.lease)
     }
 
+    /// Returns the longest lease that any seed may have granted `member`, or `None` if it can have none.
+    pub(super) fn longest_lease_of(&self, member: MemberId) -> Option<Duration> {
+        let has_grants =
+            self.registry.names_holders() || !self.registry.lease().max(self.cx.config.lease).is_zero();
+        Some(self.registry.lease_limit(member).filter(|_| has_grants)?.min(self.longest_lease()))
+    }
+
     /// Returns whether `member` may have got a lease from any seed.
-    ///
-    /// This release grants none to a JSON member. Release 0.5.0 grants one if the member has a run ID, and this seed or a
-    /// former voter may have run that release a moment ago. The log does not say which JSON members have asked.
     pub(super) fn can_hold_lease(&self, member: MemberId) -> bool {
-        let can_hold = |member: &Member| member.wire == Wire::Native || member.life != RunId::NONE;
-        !self.longest_lease().is_zero() && self.registry.member(member).is_some_and(can_hold)
+        self.longest_lease_of(member).is_some()
+    }
+
+    /// Returns when the last grant ends that `member` may hold from this seed.
+    pub(super) fn grant_end(&self, member: MemberId) -> Instant {
+        self.longest_lease_of(member)
+            .map_or(Instant::START, |longest| self.voter.leases.grant_end(member, longest))
     }
 
     /// Returns whether `member` may still hold a grant from this seed.
     pub(super) fn has_granted(&self, member: MemberId) -> bool {
-        self.can_hold_lease(member)
-            && self.voter.leases.has_granted(self.cx.now, member, self.longest_lease())
+        self.cx.now < self.grant_end(member)
     }
 
     /// Grants `member` a lease if possible, and returns whether it did. Queries the leader first if necessary.
@@ -153,11 +160,12 @@ impl Seed {
     /// Handles a seed's query whether its vote can still remove `member`, and answers only if it cannot. The leader
     /// knows, because it has applied an entry of its own term and therefore all entries of earlier leaders.
     pub(super) fn handle_vote_pending(&mut self, from: SeedId, member: MemberId, number: u64) {
-        let is_member = self.leadership.leads() && self.registry.member(member).is_some();
+        // Each later proposal then names an index from which a restarted seed knows that the member is a holder.
+        let is_holder = self.leadership.leads() && self.registry.lease_limit(member).is_some();
         // A seed that restarts forgets that it supports a revocation. The log and the leader remember.
         let has_revoked = self.registry.supports_removal(from, member)
             || self.leader.pending_removals.has_revocation(from, member);
-        if !is_member || has_revoked || self.leader.is_removal_pending(member) {
+        if !is_holder || has_revoked || self.leader.is_removal_pending(member) {
             return;
         }
         self.leader.lapses.cancel(member);
@@ -209,27 +217,11 @@ impl Seed {
     pub(super) fn lease_delays_join(&self, address: Address) -> Option<Rejection> {
         let previous = self.registry.at(address)?.id;
         (self.is_ready() && self.has_granted(previous)).then(|| {
-            let lease = self.longest_lease();
+            let lease = self.longest_lease_of(previous).unwrap_or_default();
             Rejection::new(
                 RejectReason::LeaseGranted,
                 format!("the previous member at {address} may hold a lease of {lease:?}"),
             )
         })
-    }
-
-    /// Opens a ballot about each member that has stopped renewing its lease at the leader. Starting early shortens
-    /// failover, because a successor must wait for both the lease to end and the removal.
-    pub(super) fn suspect_lapsing_members(&mut self) {
-        let lease = self.lease();
-        if lease.is_zero() {
-            return;
-        }
-        let lapse_time = lease * SUSPECT_AFTER_PINGS.get() / PINGS_PER_LEASE;
-        for member in self.voter.leases.poll_lapsing(self.cx.now, lapse_time) {
-            if !self.leader.deaths.is_open(member) && self.leader.deaths.len() < BALLOTS_MAX.get() {
-                self.cx.count(Counter::SuspicionsByLease);
-                self.open_death(Suspicion { dead: member, cause: Cause::Lapsing, report: None });
-            }
-        }
     }
 }

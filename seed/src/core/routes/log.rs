@@ -43,6 +43,7 @@ impl Seed {
             self.vote_on_proposal(leader, proposal);
         }
         self.grant_after_apply();
+        self.poll_lapses_soon();
         self.leadership.poll_bootstrap(&mut self.cx, &self.registry);
         self.poll_raise();
     }
@@ -94,6 +95,7 @@ impl Seed {
             Body::Deaths(records) => self.handle_deaths_applied(records, &outcome.applied),
             Body::Lapse { lapse, .. } => self.handle_lapse_applied(index, *lapse, &outcome.applied),
             Body::Reachability(records) => self.handle_reachability_applied(index, records, &outcome.applied),
+            Body::Holder { member, .. } => self.expect_holder(*member),
             Body::Lease(_) | Body::SeedDirectory { .. } | Body::Actor(_) => {}
             body @ Body::Upgrade(_) => self.handle_upgrade_applied(index, body, version_before),
             body @ Body::Note(_) => self.handle_note_applied(index, body),
@@ -217,11 +219,12 @@ impl Seed {
 
     fn handle_member_joined(&mut self, id: MemberId) {
         self.presence.admit(id);
+        if let Some(member) = self.registry.member(id) {
+            self.sessions.close_impostors(&mut self.cx, member);
+        }
         self.monitor.joins.handle_joined(id.address);
         self.monitor.old_packages.handle_joined(id.address);
-        if !self.cx.config.lease.is_zero() {
-            self.voter.leases.record_join(self.cx.now, id);
-        }
+        self.expect_holder(id);
     }
 
     /// Drops the state of a removed member, and answers the reports that wait for its death ballot.
@@ -229,6 +232,7 @@ impl Seed {
         self.presence.record_removal(self.cx.now, id);
         self.voter.handle_member_removed(id);
         self.cx.exits.forget(id);
+        self.leader.holder_requests.forget(id);
         if let Some(closed) = self.leader.deaths.close(id) {
             self.reply_to_all(closed.requests, &Answer::Recorded { index });
         }
@@ -358,6 +362,8 @@ impl Seed {
             }
             Body::Reachability(records) => self.leader.reachability.resolve(&records),
             Body::Bootstrap { .. } => self.leadership.handle_bootstrap_failed(),
+            // The member's next ping repeats the request.
+            Body::Holder { member, .. } => self.leader.holder_requests.forget(member),
             // The member presents its token again.
             Body::Renewal { .. } => {}
             // It is proposed again with its request.
@@ -417,6 +423,7 @@ impl Seed {
             return;
         };
         self.voter.handle_election(leader, term);
+        self.poll_lapses_soon();
         self.leader.reset(election.is_new_term.then_some(term));
         self.presence.schedule_full_report();
         if election.is_new_term {

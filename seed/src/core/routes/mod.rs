@@ -5,7 +5,7 @@
 //! | Clients | `session`, `rate_limits`, `queries`, `records`, `elections`, `versions` |
 //! | Other seeds and probes | `ballot`, `withholding`, `reachability`, `round_trips` |
 //! | Raft | `log`, `raise`, `seed_set` |
-//! | Leases | `lease`, `lease_lapse`, `exits` |
+//! | Leases | `holders`, `lease`, `lease_lapse`, `exits` |
 //! | Credentials | `tokens`, `token_renewal`, `revocation`, `operators` |
 //! | Backups, restores and limits | `backup`, `rejoin_period`, `capacity` |
 //! | The cluster's present health | `health_check`, `monitor`, `unserved_work`, `state_digests` |
@@ -21,6 +21,7 @@ mod elections;
 mod exits;
 mod health_check;
 mod history;
+mod holders;
 mod lease;
 mod lease_lapse;
 mod log;

@@ -95,8 +95,13 @@ impl Seed {
                     .send_to_seed(seed, MeshMessage::Monitor(MonitorMessage::Report(Box::new(own.clone()))));
             }
         }
-        let list = self.list_problems(&own);
-        self.note_leases(&list);
+        self.list_problems(&own);
+    }
+
+    /// Returns whether no other available seed has reported that it offers no leases.
+    pub(super) fn do_other_seeds_grant_leases(&self) -> bool {
+        let lease = |seed: &SeedId| self.monitor.reports.get(seed)?.settings.get(LEASE);
+        self.monitoring_seeds().iter().all(|seed| lease(seed).is_none_or(|lease| lease != NO_LEASE))
     }
 
     /// Returns the other seeds that are available.
@@ -124,8 +129,13 @@ impl Seed {
         );
         let Outages { leaders_without_grant, lost_services } = self.outages();
         let config = &self.cx.config;
+        let lease = self.registry.offered_lease(config.lease);
+        let tolerance = config
+            .pause_tolerance
+            .map_or_else(|| "default".to_owned(), |time| format!("{}s", time.as_secs_f64()));
         let settings = [
-            (LEASE, if config.lease.is_zero() { NO_LEASE.to_owned() } else { format!("{:?}", config.lease) }),
+            (LEASE, if lease.is_zero() { NO_LEASE.to_owned() } else { format!("{lease:?}") }),
+            ("--pause-tolerance", tolerance),
             ("--failure-timeout", format!("{:?}", config.timeouts().base())),
             ("--admit", if config.keys.requires_tokens { "token" } else { "open" }.to_owned()),
         ];
@@ -177,14 +187,13 @@ impl Seed {
     }
 
     fn observations(&mut self) -> Observations {
-        let (now, lease) = (self.cx.now, self.lease());
+        let now = self.cx.now;
         let stalls = &self.monitor.stalls;
-        let is_late = |member| self.voter.leases.is_late(now, member, lease) || stalls.is_stalled(member);
-        let wanting = self
-            .registry
-            .members()
-            .map(|it| &**it)
-            .filter(|it| !lease.is_zero() && self.can_hold_lease(it.id));
+        let is_late = |member| {
+            let is_late = |lease| self.voter.leases.is_late(now, member, lease) || stalls.is_stalled(member);
+            self.lease_of(member).is_some_and(is_late)
+        };
+        let wanting = self.registry.members().map(|it| &**it);
         // Every seed knows the marked members, and a lost zone would fill the report.
         let marked: BTreeSet<MemberId> = self.registry.marks().unreachable().collect();
         let late: Vec<&Member> = wanting.filter(|it| is_late(it.id) && !marked.contains(&it.id)).collect();
@@ -192,6 +201,7 @@ impl Seed {
         let (holders, others): (Vec<_>, Vec<_>) =
             late.into_iter().partition(|it| holders.contains_key(&it.id));
         let state = |member: &Member| {
+            let lease = self.lease_of(member.id).unwrap_or_default();
             let is_stalled = stalls.is_stalled(member.id);
             let has_ended =
                 is_stalled || self.voter.leases.time_without_grant(now, member.id) >= lease + ENDED_AFTER;

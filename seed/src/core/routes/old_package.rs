@@ -9,7 +9,7 @@
 //!
 //! A member that no seed serves can neither resign nor leave, and its answers to probes would keep it in the cluster. After
 //! `ended`, it stops its work and takes a new run ID, so the next probes fail. The ordinary ballot then removes it, after the
-//! wait for its lease. The member stops before a successor starts, also in a cluster without leases.
+//! wait for its lease. The member stops before a successor starts.
 
 use coterie_common::wire::message::{Joiner, Registration, SessionMessage};
 use coterie_common::{EventLine, RejectReason, Rejection, RunId};

@@ -13,7 +13,7 @@ use coterie_common::{Catalog, MemberId};
 use crate::core::Seed;
 use crate::core::monitor::causes::Evidence;
 use crate::core::monitor::rules;
-use crate::core::monitor::seeds::{self, Holders, LEASE, NO_LEASE, SeedState, Seeds};
+use crate::core::monitor::seeds::{self, Holders, SeedState, Seeds};
 
 /// How long a late report or grant must keep a seed from being stopped before that is a problem. Each start has such a moment.
 const INTOLERANT_AFTER: Duration = Duration::from_secs(5);
@@ -51,7 +51,7 @@ impl Seed {
         }
         let intolerance = seeds::of_stops(&verdicts.stops).filter(|_| is_confirmed);
         let since = intolerance.as_ref().map(|_| self.monitor.intolerant_since.unwrap_or(self.cx.now));
-        let covering = [kinds::NO_FAULT_TOLERANCE.name, kinds::SINGLE_SEED.name, kinds::NO_LEASES.name];
+        let covering = [kinds::NO_FAULT_TOLERANCE.name, kinds::SINGLE_SEED.name];
         let is_covered = problems.iter().any(|it| covering.contains(&it.kind.as_str()));
         let has_lasted = since.is_some_and(|since| self.cx.now.since(since) >= INTOLERANT_AFTER);
         problems.extend(intolerance.filter(|_| has_lasted && !is_covered));
@@ -164,15 +164,8 @@ impl Seed {
             leaders_without_grant: it.leaders_without_grant.clone(),
             lost_services: it.lost_services.clone(),
         };
-        let (mut outages, leaders): (Vec<_>, _) =
+        let (outages, leaders): (Vec<_>, _) =
             (reports.iter().map(outages).collect(), self.registry.leaders());
-        // A seed without a lease misses no grant, but it gives none either.
-        let grants = |it: &&SeedReport| it.settings.get(LEASE).is_some_and(|lease| lease != NO_LEASE);
-        if reports.iter().any(grants) {
-            for (_, outages) in reports.iter().zip(&mut outages).filter(|(report, _)| !grants(report)) {
-                outages.leaders_without_grant = leaders.elections.keys().cloned().collect();
-            }
-        }
         let counts = self.monitor.losses.counts();
         let work =
             Workload::new(&Catalog::default(), &leaders, groups, &self.failures(), &outages, is_confirmed)

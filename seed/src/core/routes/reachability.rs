@@ -17,6 +17,8 @@
 //! proposes to clear the mark. That entry also rejects the ballot on the death, so the seeds grant a lease again at once.
 //! Members get the count of the marks.
 
+use std::collections::BTreeMap;
+
 use coterie_common::base::limits::SESSION_SILENCE_MAX;
 use coterie_common::wire::message::{
     Cause, DeathReport, MarkCount, MeshMessage, Reachability, ReachabilityProposal, SessionMessage,
@@ -198,7 +200,7 @@ impl Seed {
 
     pub(super) fn handle_silence_message(&mut self, id: SessionId, message: &SilenceMessage) {
         let all = self.registry.records().tolerances();
-        let answer = match message {
+        let mut answer: BTreeMap<_, _> = match message {
             SilenceMessage::TolerancesRequest(Some(member)) => {
                 all.find(*member).map(|time| (*member, time)).into_iter().collect()
             }
@@ -207,6 +209,7 @@ impl Seed {
                 return self.cx.count(Counter::FramesOutOfPlace);
             }
         };
+        answer.retain(|_, time| !time.is_zero());
         self.sessions.send(&mut self.cx, id, SessionMessage::Silence(SilenceMessage::Tolerances(answer)));
     }
 }

@@ -50,7 +50,7 @@ impl Seed {
         self.voter
             .revocations
             .withhold(member, (session, revoked), |session| self.sessions.contains(session));
-        let lease = self.longest_lease();
+        let lease = self.longest_lease_of(member).unwrap_or_default();
         let detail = format!(
             "{} may hold a lease; this seed records the revocation when the lease ends, within {lease:?}",
             member.address

@@ -1,17 +1,13 @@
-//! Routes that add the seeds' own observations to the log as notes: their outages, their changes of leader, stopped
-//! leases, and the tokens that clients present. Like any request, a note waits 10 s for a leader.
+//! Routes that add the seeds' own observations to the log as notes: their outages, their changes of leader, and the
+//! tokens that clients present. Like any request, a note waits 10 s for a leader.
 
-use coterie_common::health::problems::kinds;
 use coterie_common::history::SeedOutage;
-use coterie_common::wire::message::{
-    Answer, ForwardedRequest, MeshMessage, MonitorMessage, Note, ProblemList, SeedId,
-};
+use coterie_common::wire::message::{Answer, ForwardedRequest, MeshMessage, MonitorMessage, Note, SeedId};
 
 use crate::core::Seed;
 use crate::core::entry::Body;
 use crate::core::forwarding::Caller;
 use crate::core::monitor::Gap;
-use crate::core::monitor::seeds::{LEASE, NO_LEASE};
 
 impl Seed {
     pub(super) fn submit_note(&mut self, note: Note) {
@@ -93,35 +89,6 @@ impl Seed {
                 ..SeedOutage::default()
             }));
         }
-    }
-
-    /// Records, as the leader, that `list` has gained or lost the problem of too few grants.
-    pub(super) fn note_leases(&mut self, list: &ProblemList) {
-        let has_all_reports = self.monitoring_seeds().iter().all(|it| self.monitor.reports.contains_key(it));
-        if !self.leadership.leads() || !self.is_ready() || !has_all_reports {
-            return;
-        }
-        let term = self.leadership.term();
-        let were_stopped = match self.monitor.noted_leases {
-            Some((noted_term, were_stopped)) if noted_term == term => were_stopped,
-            Some(_) | None => self.registry.are_leases_stopped(),
-        };
-        let problem = list.problems.iter().find(|it| it.kind == kinds::NO_LEASES.name);
-        // The problem also ends when the last seed that grants leases is gone.
-        let are_stopped = problem.is_some() || were_stopped && !self.does_majority_grant_leases();
-        self.monitor.noted_leases = Some((term, are_stopped));
-        if were_stopped != are_stopped {
-            self.submit_note(problem.map_or(Note::LeasesResumed, |it| Note::LeasesStopped(it.names.clone())));
-        }
-    }
-
-    fn does_majority_grant_leases(&self) -> bool {
-        let grants = |seed: &SeedId| {
-            let lease = self.monitor.reports.get(seed).and_then(|report| report.settings.get(LEASE));
-            lease.is_some_and(|lease| lease != NO_LEASE)
-        };
-        let own = (!self.cx.config.lease.is_zero()).then(|| self.id());
-        self.registry.is_majority(&self.monitoring_seeds().into_iter().filter(grants).chain(own).collect())
     }
 
     /// Ends this seed's gap if the entry at `index` is new. That entry has recorded the outage or has started the cluster.

@@ -134,6 +134,7 @@ impl Seed {
                 self.handle_state_request(id, index);
             }
             SessionMessage::Silence(message) => self.handle_silence_message(id, &message),
+            SessionMessage::Holder(message) => self.handle_holder_message(id, &message),
             SessionMessage::Operator(message) => self.handle_operator_message(id, message),
             SessionMessage::Problems(message) => self.handle_problem_message(id, &message),
             SessionMessage::Exit(message) => self.handle_exit_message(id, message),

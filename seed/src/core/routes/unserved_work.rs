@@ -10,7 +10,8 @@ impl Seed {
     /// Returns the outages that the catalog and the leaders do not show.
     pub fn outages(&mut self) -> Outages {
         let lacks_grant = |member| {
-            !self.lease().is_zero() && (!self.has_granted(member) || self.monitor.stalls.is_stalled(member))
+            self.lease_of(member).is_some()
+                && (!self.has_granted(member) || self.monitor.stalls.is_stalled(member))
         };
         let queues = self.registry.campaigns().iter();
         let blocked =

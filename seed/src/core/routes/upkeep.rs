@@ -34,9 +34,6 @@ impl Seed {
         self.leadership.poll_caught_up(&self.registry, self.log_end);
         self.leadership.poll_readiness(self.cx.now, &self.registry);
         self.poll_startup();
-        if !self.is_ready() {
-            self.voter.leases.record_outage(self.cx.now);
-        }
         self.poll_rejoin();
         let _ = self.lost_services.poll(self.cx.system_time(), &self.registry);
         self.leadership.poll_quorum(&mut self.cx, &self.registry);
@@ -69,7 +66,7 @@ impl Seed {
         if is_active_leader {
             self.leadership.propose_directories(&mut self.cx, &self.registry);
             self.leadership.propose_keys(&mut self.cx, &self.registry);
-            self.leadership.propose_lease(&mut self.cx, &self.registry);
+            self.leadership.propose_lease(&mut self.cx, &self.registry, self.registry.holders().len() > 0);
             self.leadership.propose_large_views(&mut self.cx, &self.registry);
             let now = self.cx.now;
             let is_available = |seed| self.leadership.is_available(now, &self.registry, seed);
@@ -96,9 +93,8 @@ impl Seed {
         if self.presence.poll_report_due(self.cx.now) {
             self.send_soft_state();
         }
+        self.lapses_next = self.cx.now;
         if is_active_leader {
-            self.suspect_lapsing_members();
-            self.poll_lapses();
             self.poll_absences();
             self.repair_overlay();
         }
@@ -183,12 +179,7 @@ impl Seed {
     fn poll_absences(&mut self) {
         let is_available = |seed| self.leadership.is_available(self.cx.now, &self.registry, seed);
         let absent = self.presence.poll_absent(&self.cx, &self.registry, is_available);
-        self.leader.deaths.withdraw(&mut self.cx, |member, cause| match cause {
-            Cause::Absent => self.presence.is_absent(member),
-            Cause::Lapsing => self.voter.leases.is_lapsing(member),
-            // A peer reported this one.
-            _ => true,
-        });
+        self.leader.deaths.withdraw(&mut self.cx, |member| self.presence.is_absent(member));
         for member in absent {
             if self.leader.deaths.len() >= BALLOTS_MAX.get() {
                 return;

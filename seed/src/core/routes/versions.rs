@@ -59,12 +59,16 @@ impl Seed {
         self.sessions.send(&mut self.cx, id, SessionMessage::Upgraded(answer));
     }
 
-    /// Proposes an upgrade as the leader, if every seed is connected and supports `target`.
+    /// Proposes an upgrade as the leader, if every seed is connected and supports `target`, and every candidate has a lease.
     pub(super) fn open_upgrade(&mut self, target: Version, request: RequestId) {
         if target <= self.registry.version() {
             return self.reply(request, Answer::Recorded { index: self.registry.applied() });
         }
-        match self.leadership.check_upgrade(&self.cx, &self.registry, target) {
+        match self
+            .leadership
+            .check_upgrade(&self.cx, &self.registry, target)
+            .and_then(|()| self.check_candidates_have_leases())
+        {
             Ok(()) => self.leader.seed_changes.propose(&mut self.cx, Body::Upgrade(target), request),
             Err(rejection) => self.reply(request, Answer::Rejected(rejection)),
         }
@@ -79,6 +83,11 @@ impl Seed {
         }
         if version > before {
             self.sessions.send_cluster_version_to_members(&mut self.cx, &self.registry);
+            self.registry
+                .holders()
+                .collect::<Vec<_>>()
+                .into_iter()
+                .for_each(|member| self.expect_holder(member));
         }
         let requests = self.leader.seed_changes.close(body);
         self.reply_to_all(requests, &Answer::Recorded { index });

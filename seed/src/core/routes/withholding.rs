@@ -6,8 +6,8 @@
 //! | `LeaseGranted` | An active member keeps its place and its work | A death, a replacing join and a lapse | The seed stops renewing its grant |
 //!
 //! Every vote passes through `withhold_if_early` before it is signed. A withheld vote counts as an abstention, and the
-//! leader repeats the ballot. A revocation has no ballot, so `revocation` waits for the grant by itself. Only a proved
-//! exit (`exits`) ends the wait for a grant early.
+//! leader repeats the ballot. A vote that waits for a grant says when that ends. A revocation has no ballot, so `revocation`
+//! waits for the grant by itself. A proved exit (`exits`) ends both waits, and nothing else ends the wait for a grant.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::core::{Counter, Seed};
 
 impl Seed {
     /// Turns a yes vote against a member into an abstention while this seed has a reason to wait.
-    pub(super) fn withhold_if_early(&mut self, DraftVote { reply, silent_for }: DraftVote) -> VoteReply {
+    pub(super) fn withhold_if_early(&mut self, DraftVote { mut reply, silent_for }: DraftVote) -> VoteReply {
         let member = match reply.vote.subject {
             Subject::Death(dead) => dead,
             Subject::Lapse(lapse) => lapse.member,
@@ -31,13 +31,14 @@ impl Seed {
             return reply;
         }
         let reason = self.reason_to_wait(member, silent_for);
-        // A vote counts even if this seed runs without leases: it may grant them once the log records one. A member
-        // within its tolerance has no vote against it yet.
+        // A vote counts even if the member is no holder, because it may become one. A member within its tolerance has no
+        // vote against it yet.
         if reason != Some(RejectReason::PauseTolerance) {
             self.voter.leases.record_removal_vote(member, reply.vote.ballot);
         }
         if reason == Some(RejectReason::LeaseGranted) {
             self.cx.count(Counter::VotesWithheld);
+            reply.age_ms = self.grant_end(member).since(self.cx.now).as_millis() as u64 + 1;
         }
         VoteReply { rejection: reason.map(Into::into), ..reply }
     }
@@ -45,9 +46,11 @@ impl Seed {
     /// Returns why this seed must not vote against `member` yet. `silent_for` is that of the [`DraftVote`].
     fn reason_to_wait(&self, member: MemberId, silent_for: Option<Duration>) -> Option<RejectReason> {
         let tolerance = self.voter.pause_tolerance(&self.cx, &self.registry, member);
-        if silent_for.zip(tolerance).is_some_and(|(time, tolerance)| is_tolerated(time, tolerance)) {
+        if self.cx.exits.get(member).is_some() {
+            None
+        } else if silent_for.zip(tolerance).is_some_and(|(time, tolerance)| is_tolerated(time, tolerance)) {
             Some(RejectReason::PauseTolerance)
-        } else if self.has_granted(member) && self.cx.exits.get(member).is_none() {
+        } else if self.has_granted(member) {
             Some(RejectReason::LeaseGranted)
         } else {
             None

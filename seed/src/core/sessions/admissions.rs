@@ -144,6 +144,6 @@ impl Sessions {
             self.send(cx, id, answer);
             self.send_voters(cx, registry, id);
         }
-        self.send_leaders(cx, sessions);
+        self.send_leaders(cx, registry, sessions);
     }
 }

@@ -24,13 +24,18 @@ impl Sessions {
             elected.flat_map(|leader| self.by_member.of(leader.member)).collect();
         let others =
             self.all.iter().filter(|(id, session)| session.sent_epoch.is_some() && !first.contains(id));
-        self.send_leaders(cx, first.iter().chain(others.map(|(id, _)| id)).copied());
+        self.send_leaders(cx, registry, first.iter().chain(others.map(|(id, _)| id)).copied());
         Some(previous)
     }
 
     /// Sends the leaders on the native ones of `sessions`. Both ends start without any.
-    pub(super) fn send_leaders(&self, cx: &mut Context, sessions: impl IntoIterator<Item = SessionId>) {
-        let needs_lease = !cx.config.lease.is_zero();
+    pub(super) fn send_leaders(
+        &self,
+        cx: &mut Context,
+        registry: &Registry,
+        sessions: impl IntoIterator<Item = SessionId>,
+    ) {
+        let needs_lease = !registry.offered_lease(cx.config.lease).is_zero();
         let message = SessionMessage::Leaders { leaders: Arc::clone(&self.leaders), needs_lease };
         if self.leaders.epoch > Epoch(0) {
             Self::send_shared(cx, self.native(sessions), message);

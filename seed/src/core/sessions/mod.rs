@@ -32,6 +32,7 @@ mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::{
@@ -39,7 +40,7 @@ use coterie_common::base::limits::{
 };
 use coterie_common::wire::message::{CloseReason, ClusterId, ContentDigest, RateLimit, SessionMessage};
 use coterie_common::{
-    Address, Instant, Leaders, LocalHealth, MemberId, Message, RejectReason, Rejection, Wire,
+    Address, Instant, Leaders, LocalHealth, MemberId, Message, RejectReason, Rejection, Version, Wire,
 };
 
 use member_index::MemberIndex;
@@ -57,7 +58,7 @@ use slices::Slices;
 use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SessionId};
-use crate::core::registry::Registry;
+use crate::core::registry::{ANY_LEASE, Registry};
 
 /// The limit on registrations per session and second. A peer needs only one.
 pub(crate) const REGISTRATIONS_PER_SECOND: Knob<u32> = Knob::new("REGISTRATIONS_PER_SECOND", 10);
@@ -278,6 +279,18 @@ impl Sessions {
     }
 
     // ---- pings that wait for a lease ----
+
+    /// Records the longest lease that the member on a session wants.
+    pub(crate) fn set_wanted_lease(&mut self, id: SessionId, time: Duration) {
+        self.session(id).wanted_lease = Some(time);
+    }
+
+    /// Returns that length. A client of 0.5.0 cannot ask, and wants any lease.
+    pub(crate) fn wanted_lease(&self, id: SessionId) -> Option<Duration> {
+        let session = self.all.get(&id)?;
+        let is_old = session.build.as_ref().is_some_and(|build| build.versions.max < Version::NINTH);
+        session.wanted_lease.or(is_old.then_some(ANY_LEASE))
+    }
 
     /// Records the nonce of a ping that has no grant yet, or `None` once it has one.
     pub(crate) fn set_ungranted_ping(&mut self, id: SessionId, nonce: Option<u64>) {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::wire::message::{CloseReason, MemberProgress, SessionMessage};
-use coterie_common::{Address, Change, Epoch, Instant, MemberId, Message, RunId};
+use coterie_common::{Address, Change, Epoch, Instant, Member, MemberId, Message, RunId};
 
 use super::recent_changes::{RecentChanges, unshare_member};
 use super::recent_instances::RecentInstances;
@@ -301,7 +301,7 @@ impl Sessions {
                 Self::send_shared(cx, to, SessionMessage::Whole { roster, ended });
             }
         }
-        self.send_leaders(cx, sessions.iter().copied());
+        self.send_leaders(cx, registry, sessions.iter().copied());
     }
 
     // ---- members ----
@@ -334,7 +334,7 @@ impl Sessions {
         }
         self.push_to(cx, registry, presence, &[id]);
         self.send_voters(cx, registry, id);
-        self.send_leaders(cx, [id]);
+        self.send_leaders(cx, registry, [id]);
     }
 
     /// Returns whether `member` may bind this session. If not, closes the session with the reason.
@@ -367,7 +367,21 @@ impl Sessions {
             self.close(cx, id, CloseReason::Protocol("this session belongs to another member".to_owned()));
             return false;
         }
+        self.session(id).opened_as = Some((member, run_id));
         true
+    }
+
+    /// Closes the sessions that another process has opened in the name of `member` before its join was applied.
+    pub(crate) fn close_impostors(&mut self, cx: &mut Context, member: &Member) {
+        for id in self.of(member.id) {
+            if self
+                .session(id)
+                .opened_as
+                .is_some_and(|(named, run_id)| named == member.id && run_id != member.life)
+            {
+                self.close(cx, id, CloseReason::Ended(Epoch(member.id.incarnation.0)));
+            }
+        }
     }
 
     // ---- the seeds ----

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coterie_common::history::Actor;
 use coterie_common::state::record::Topic;
 use coterie_common::wire::message::{ClusterId, ViewDigest};
-use coterie_common::{Build, Epoch, Instant, LocalHealth, MemberId, Version, Wire};
+use coterie_common::{Build, Epoch, Instant, LocalHealth, MemberId, RunId, Version, Wire};
 
 use super::rate::RateLimiter;
 
@@ -53,6 +53,10 @@ pub(super) struct Session {
     pub(super) relayed_at: Option<Instant>,
     /// The minimum ping interval that was sent to the peer, or zero for no limit.
     pub(super) ping_every: Duration,
+    /// The member and the run ID that the last `Open` has named.
+    pub(super) opened_as: Option<(MemberId, RunId)>,
+    /// The longest lease that the member has asked for.
+    pub(super) wanted_lease: Option<Duration>,
     /// The nonce of the last ping, if no lease has been granted for it yet.
     pub(super) ungranted_ping: Option<u64>,
     /// Whether the other end is a JSON client that has announced the extension of release 0.5.0.
@@ -116,6 +120,8 @@ impl Session {
             resumes_from: None,
             relayed_at: None,
             ping_every: Duration::ZERO,
+            opened_as: None,
+            wanted_lease: None,
             ungranted_ping: None,
             needs_extension: false,
             leads: false,

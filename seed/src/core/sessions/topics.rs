@@ -95,7 +95,7 @@ impl Sessions {
 fn push(cx: &Context, registry: &Registry, topic: &Topic, since: Option<Epoch>) -> Option<Message> {
     let (previous, changes) = registry.records().changes(topic, since)?;
     let epoch = registry.records().epoch(topic);
-    let needs_lease = !cx.config.lease.is_zero();
+    let needs_lease = !registry.offered_lease(cx.config.lease).is_zero();
     let update = TopicUpdate { topic: topic.clone(), previous, epoch, needs_lease, changes };
     Some(Message::Session(SessionMessage::Topic(Arc::new(update))))
 }

@@ -32,8 +32,9 @@ impl CastVote {
     /// Returns the vote with the age of its evidence updated to `now`.
     fn reply_at(&self, now: Instant) -> VoteReply {
         assert!(now >= self.at, "vote cast at {:?} is resent earlier, at {now:?}", self.at);
-        let age_ms = self.reply.age_ms + now.since(self.at).as_millis() as u64;
-        VoteReply { age_ms, ..self.reply.clone() }
+        let mut reply = self.reply.clone();
+        reply.add_delay(now.since(self.at));
+        reply
     }
 }
 

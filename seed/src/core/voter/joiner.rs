@@ -114,6 +114,7 @@ mod tests {
             cluster: None,
             requests_from: 0,
             patience: Timeouts::default(),
+            pause_tolerance: Some(Duration::ZERO),
             printed: 0,
             started: hours(20),
             keys: Keys { requires_tokens: true, ..Keys::default() },

@@ -12,12 +12,11 @@
 //!
 //! A vote to end the campaigns of a member without a lease follows the same rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::base::knob::Knob;
-use coterie_common::base::limits::{LEASES_UNTIL_LAPSE, STARTUP_WAIT_MAX};
-use coterie_common::wire::message::BallotId;
+use coterie_common::wire::message::{BallotId, LapseProposal, SeedId};
 use coterie_common::{Instant, MemberId};
 
 /// The percentage of a lease for which a seed that may have forgotten its grants votes for no removal. Safety requires
@@ -32,6 +31,10 @@ pub(crate) struct Leases {
     /// The number of the open query to the leader about each member.
     queries: BTreeMap<MemberId, u64>,
     last_query: u64,
+    /// The members that the leader was asked to record as holders.
+    requested: BTreeSet<MemberId>,
+    /// The proposals of lapses that wait for the end of a grant, each with its sender. A renewal drops one.
+    pub(crate) lapse_proposals: BTreeMap<MemberId, (SeedId, LapseProposal)>,
     /// The leader's answers that wait for this seed to apply an entry, each with that entry's index.
     deferred: BTreeMap<MemberId, (u64, Permission)>,
     /// The latest term in which this seed voted for a removal.
@@ -40,7 +43,7 @@ pub(crate) struct Leases {
     counts_since: Instant,
     /// When the last of all grants ends.
     last_grant_ends: Instant,
-    /// The end of this seed's last outage: a time in which it was not ready, or in which no member held its grant.
+    /// The end of the last time in which no member held this seed's grant.
     serves_since: Instant,
 }
 
@@ -62,8 +65,6 @@ struct Grant {
     may_renew: bool,
     /// When the grant was last renewed.
     renewed: Instant,
-    /// Whether the grant was already reported as lapsing.
-    is_lapsing: bool,
 }
 
 impl Leases {
@@ -79,7 +80,8 @@ impl Leases {
         assert!(!lease.is_zero(), "zero lease granted to {member}");
         if let Some(grant) = self.grants.get_mut(&member).filter(|grant| grant.may_renew) {
             let until = grant.until.max(now + lease);
-            *grant = Grant { until, may_renew: true, renewed: now, is_lapsing: false };
+            *grant = Grant { until, may_renew: true, renewed: now };
+            self.lapse_proposals.remove(&member);
             if now >= self.last_grant_ends {
                 self.serves_since = now;
             }
@@ -99,7 +101,7 @@ impl Leases {
         if term >= self.voted_in && self.queries.get(&member) == Some(&number) {
             self.queries.remove(&member);
             let until = self.grants.get(&member).map_or(Instant::START, |grant| grant.until);
-            let grant = Grant { until, may_renew: true, renewed: now, is_lapsing: true };
+            let grant = Grant { until, may_renew: true, renewed: now };
             self.grants.insert(member, grant);
         }
     }
@@ -121,25 +123,32 @@ impl Leases {
         }
     }
 
-    /// Starts the time in which a new member must get its first lease.
-    pub(crate) fn record_join(&mut self, now: Instant, member: MemberId) {
-        let none = Grant { until: Instant::START, may_renew: false, renewed: now, is_lapsing: true };
+    /// Records that the leader was asked to make `member` a holder.
+    pub(crate) fn record_request(&mut self, member: MemberId) {
+        self.requested.insert(member);
+    }
+
+    /// Returns whether the leader was asked to make `member` a holder.
+    pub(crate) fn has_requested(&self, member: MemberId) -> bool {
+        self.requested.contains(&member)
+    }
+
+    /// Starts the time in which a new holder must get its first lease.
+    pub(crate) fn record_holder(&mut self, now: Instant, member: MemberId) {
+        let none = Grant { until: Instant::START, may_renew: false, renewed: now };
         self.grants.entry(member).or_insert(none);
     }
 
-    /// Records that this seed is not ready, so that members may be unable to get a lease.
-    pub(crate) fn record_outage(&mut self, now: Instant) {
-        self.serves_since = now;
+    /// Returns when `member` has been able to reach this seed for one `lease` without renewing its grant. That is the end
+    /// of the grant, unless this seed has stalled or has served no member.
+    pub(crate) fn lapses_at(&self, member: MemberId, lease: Duration) -> Instant {
+        let renewed = self.grants.get(&member).map_or(Instant::START, |grant| grant.renewed);
+        renewed.max(self.serves_since) + lease
     }
 
-    /// Returns whether `member` has had no grant from this seed for `LEASES_UNTIL_LAPSE` leases, while other members
-    /// had one. After an outage, members get at least `STARTUP_WAIT_MAX` to reconnect.
-    pub(crate) fn has_lapsed(&self, now: Instant, member: MemberId, lease: Duration) -> bool {
-        let time = lease * LEASES_UNTIL_LAPSE;
-        let renewed = self.grants.get(&member).map_or(Instant::START, |grant| grant.renewed);
+    /// Returns whether any member holds a grant. Otherwise the fault may be this seed's, and no successor is in sight.
+    pub(crate) fn serves(&self, now: Instant) -> bool {
         now < self.last_grant_ends
-            && now.since(self.serves_since) >= time.max(STARTUP_WAIT_MAX)
-            && now.since(renewed) >= lease + time
     }
 
     /// Returns whether this seed may grant `member` a lease without asking the leader.
@@ -173,23 +182,6 @@ impl Leases {
         now.since(renewed.max(self.counts_since))
     }
 
-    /// Returns the members that have not renewed their grant for `time`, each once per grant.
-    pub(crate) fn poll_lapsing(&mut self, now: Instant, time: Duration) -> Vec<MemberId> {
-        assert!(!time.is_zero(), "a zero lapse time makes every grant lapse");
-        let is_due = |grant: &Grant| !grant.is_lapsing && now.since(grant.renewed) >= time;
-        let due = self.grants.iter_mut().filter(|(_, grant)| is_due(grant));
-        due.map(|(member, grant)| {
-            grant.is_lapsing = true;
-            *member
-        })
-        .collect()
-    }
-
-    /// Returns whether `member` was reported as lapsing and has not renewed its grant since.
-    pub(crate) fn is_lapsing(&self, member: MemberId) -> bool {
-        self.grants.get(&member).is_some_and(|grant| grant.is_lapsing)
-    }
-
     /// Credits each member with a stall of this seed, during which its pings waited in the socket.
     pub(super) fn handle_stall(&mut self, now: Instant, time: Duration) {
         for grant in self.grants.values_mut() {
@@ -198,12 +190,11 @@ impl Leases {
         }
     }
 
-    /// Returns whether this seed must not vote for the removal of `member` yet. `longest` is the longest lease that
-    /// this seed or a former voter may have granted.
-    pub(crate) fn has_granted(&self, now: Instant, member: MemberId, longest: Duration) -> bool {
-        let forgotten_for = longest * FORGOTTEN_FOR.get() / 100;
-        let is_granted = self.grants.get(&member).is_some_and(|grant| now < grant.until);
-        now < self.counts_since + forgotten_for || is_granted
+    /// Returns from when this seed may vote for the removal of `member`. `longest` is the longest lease that this seed or
+    /// a former voter may have granted it.
+    pub(crate) fn grant_end(&self, member: MemberId, longest: Duration) -> Instant {
+        let forgotten_until = self.counts_since + longest * FORGOTTEN_FOR.get() / 100;
+        self.grants.get(&member).map_or(forgotten_until, |grant| grant.until.max(forgotten_until))
     }
 
     /// Records that this seed votes for the removal of `member`, or withholds that vote because of its grant. The
@@ -226,6 +217,8 @@ impl Leases {
     /// Drops the state of a removed member.
     pub(super) fn forget(&mut self, member: MemberId) {
         self.grants.remove(&member);
+        self.requested.remove(&member);
+        self.lapse_proposals.remove(&member);
         self.deferred.remove(&member);
         self.queries.remove(&member);
     }
@@ -275,11 +268,9 @@ mod tests {
         assert_eq!(ping(&mut leases, 1_000), Err(101), "the same query");
         allow_grant(&mut leases, 101, 3);
         assert_eq!(ping(&mut leases, 1_100), Ok(()));
-        assert!(
-            leases.has_granted(at(1_599), member(), LEASE) && !leases.has_granted(at(1_600), member(), LEASE)
-        );
+        assert_eq!(leases.grant_end(member(), LEASE), at(1_600));
         leases.record_removal_vote(member(), ballot(3));
-        assert!(leases.has_granted(at(1_599), member(), LEASE), "the grant stays valid");
+        assert_eq!(leases.grant_end(member(), LEASE), at(1_600), "the grant stays valid");
         assert_eq!(ping(&mut leases, 1_200), Err(102));
         allow_grant(&mut leases, 101, 3);
         assert_eq!(ping(&mut leases, 1_700), Err(102), "that query predates the vote");
@@ -288,19 +279,18 @@ mod tests {
     }
 
     #[test]
-    fn lapsing_member_is_reported_once() {
+    fn lease_lapses_at_the_end_of_the_grant_unless_this_seed_stalls() {
         let mut leases = Leases::default();
         let number = ping(&mut leases, 1_000).unwrap_err();
         allow_grant(&mut leases, number, 3);
         assert_eq!(ping(&mut leases, 1_000), Ok(()));
-        assert_eq!(leases.poll_lapsing(at(1_374), 3 * LEASE / 4), []);
-        leases.handle_stall(at(1_400), 100 * LEASE / 500);
-        assert_eq!(leases.poll_lapsing(at(1_474), 3 * LEASE / 4), []);
-        assert_eq!(leases.poll_lapsing(at(1_475), 3 * LEASE / 4), [member()]);
-        assert_eq!(leases.poll_lapsing(at(1_476), 3 * LEASE / 4), [], "already reported");
-        assert!(leases.is_lapsing(member()));
-        assert_eq!(ping(&mut leases, 1_500), Ok(()));
-        assert!(!leases.is_lapsing(member()));
+        assert_eq!(leases.lapses_at(member(), LEASE), at(1_500));
+        leases.handle_stall(at(1_400), Duration::from_millis(100));
+        assert_eq!(
+            (leases.lapses_at(member(), LEASE), leases.grant_end(member(), LEASE)),
+            (at(1_600), at(1_500))
+        );
+        assert!(leases.serves(at(1_499)) && !leases.serves(at(1_500)));
     }
 
     #[test]
@@ -315,12 +305,8 @@ mod tests {
     #[test]
     fn restart_or_voter_change_withholds_votes() {
         let mut leases = Leases::default();
-        assert!(
-            leases.has_granted(at(499), member(), LEASE) && !leases.has_granted(at(500), member(), LEASE)
-        );
+        assert_eq!(leases.grant_end(member(), LEASE), at(500));
         leases.handle_voters_changed(at(2_000));
-        assert!(
-            leases.has_granted(at(2_499), member(), LEASE) && !leases.has_granted(at(2_500), member(), LEASE)
-        );
+        assert_eq!(leases.grant_end(member(), LEASE), at(2_500));
     }
 }

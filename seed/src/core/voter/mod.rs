@@ -32,6 +32,7 @@ use std::time::Duration;
 
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::{BALLOT_TIME_MAX, BALLOTS_MAX};
+use coterie_common::detection::lease::covered_pause;
 use coterie_common::wire::message::{
     BallotId, Cause, DeathProposal, Joiner, ProbeCapacity, ReachabilityProposal, RegisterProposal, SeedId,
     Subject, VoteReply,
@@ -265,16 +266,20 @@ impl Voter {
         DraftVote { reply, silent_for: self.silent_members.silent_for(proposal, found) }
     }
 
-    /// Returns the pause tolerance of `member`, unless it takes leases. A JSON member gets none.
+    /// Returns the pause tolerance of `member`, unless that is zero. A JSON member cannot decline the default, so it gets none.
     pub(crate) fn pause_tolerance(
         &self,
         cx: &Context,
         registry: &Registry,
         member: MemberId,
     ) -> Option<Duration> {
-        let tolerance = *registry.records().tolerances().current().get(&member)?;
-        let takes_leases = !cx.config.lease.is_zero() && registry.member(member)?.wire == Wire::Native;
-        (!takes_leases).then_some(tolerance)
+        let default = || {
+            let covered = || covered_pause(registry.offered_lease(cx.config.lease));
+            (registry.member(member)?.wire == Wire::Native)
+                .then(|| cx.config.pause_tolerance.unwrap_or_else(covered))
+        };
+        let stated = registry.records().tolerances().current().get(&member).copied();
+        stated.or_else(default).filter(|time| !time.is_zero())
     }
 
     /// Probes an unreachable member. Neither a cached result nor the member's own messages can clear its mark.

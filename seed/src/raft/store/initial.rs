@@ -1,14 +1,17 @@
-//! Stores whose log starts with a snapshot: that of a restored backup, and that of `--first-epoch`.
+//! Stores whose log starts with a snapshot: that of a restored backup, and that of a cluster with a first epoch.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use coterie_common::Epoch;
+use coterie_common::base::limits::FIRST_EPOCH_MAX;
+use coterie_common::wire::codec::to_bytes;
 use coterie_common::wire::message::{ClusterId, SeedId};
+use coterie_common::{Epoch, Timestamp};
 
 use super::{Memory, Store, lock};
+use crate::core::hello::FirstEpoch;
 use crate::core::registry::Registry;
 
 /// The subdirectory in which a restored store is built. The data directory itself may be a mount point, which cannot
@@ -31,13 +34,26 @@ impl Store {
         restored
     }
 
-    /// Returns the first epoch with which this store bootstraps: `configured` while the log is empty, and afterwards the
+    /// Returns what this store states about its first epoch: `configured` while the log is empty, and afterwards the
     /// one that the log began with. The result is meaningless once the log has a history.
-    pub fn first_epoch(&self, configured: Option<Epoch>) -> Option<Epoch> {
+    pub fn first_epoch(&self, configured: FirstEpoch) -> FirstEpoch {
         let memory = lock(&self.shared.memory);
-        let epoch =
-            if is_empty(&memory) { configured } else { memory.snapshot.map(|last| Epoch(last.index)) };
-        epoch.filter(|epoch| epoch.0 > 0)
+        if is_empty(&memory) {
+            configured
+        } else {
+            FirstEpoch::Fixed(Epoch(memory.snapshot.map_or(0, |last| last.index)))
+        }
+    }
+
+    /// Returns when a seed first started on this empty directory, in microseconds. It stores `now` the first time, because
+    /// other seeds may bootstrap with that time while this one restarts.
+    pub fn creation_time(&self, now: Timestamp) -> io::Result<Epoch> {
+        let known = self.read_meta("created")?;
+        let time = known.unwrap_or(now.as_micros().min(FIRST_EPOCH_MAX));
+        if known.is_none() && is_empty(&lock(&self.shared.memory)) {
+            self.write_meta("created", &to_bytes(&time))?;
+        }
+        Ok(Epoch(time))
     }
 
     /// Begins an empty log with a snapshot at index `epoch` that holds only the `voters`. It takes the place of Raft's

@@ -11,7 +11,7 @@ use coterie_common::base::clock::wall;
 use coterie_common::history::Actor;
 use coterie_common::state::pinned::NEEDS_CREDENTIAL;
 use coterie_common::wire::message::{
-    Class, Credentials, ExitMessage, Joiner, OperatorMessage, ProblemMessage, SessionMessage,
+    Class, Credentials, ExitMessage, HolderMessage, Joiner, OperatorMessage, ProblemMessage, SessionMessage,
 };
 use coterie_common::{Address, Incarnation, Message, PublicKey, RejectReason, Rejection, Token};
 
@@ -198,6 +198,7 @@ impl Access<'_> {
             | SessionMessage::History(_)
             | SessionMessage::State(_)
             | SessionMessage::Silence(_)
+            | SessionMessage::Holder(HolderMessage::ListRequest)
             | SessionMessage::Operator(_)
             | SessionMessage::Problems(ProblemMessage::Request | ProblemMessage::List(_))
             | SessionMessage::Exit(ExitMessage::WitnessRequest(_))
@@ -242,6 +243,7 @@ impl Access<'_> {
             | SessionMessage::Exit(ExitMessage::Report(_))
             // These affect only the sender's session.
             | SessionMessage::Cluster(_)
+            | SessionMessage::Holder(HolderMessage::Request { .. })
             | SessionMessage::HealthScore(_)
             | SessionMessage::ViewDigest(_)
             | SessionMessage::Unsubscribe(_)

@@ -33,6 +33,7 @@ pub(super) enum TaskEvent {
     Inspect(oneshot::Sender<Inspection>),
     Metrics(oneshot::Sender<Metrics>),
     Problems(oneshot::Sender<ProblemList>),
+    Holders(oneshot::Sender<usize>),
     TakeSnapshot,
     WriteFailed(std::io::Error),
     Warning(Warning, Option<String>),

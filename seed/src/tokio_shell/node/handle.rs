@@ -51,6 +51,13 @@ impl Handle {
         answer.await.ok()
     }
 
+    /// Returns the number of members that hold leases, or `None` if the seed has stopped.
+    pub async fn holders(&self) -> Option<usize> {
+        let (reply, answer) = oneshot::channel();
+        self.task_events.send(TaskEvent::Holders(reply)).await.ok()?;
+        answer.await.ok()
+    }
+
     /// Triggers a snapshot of the registry.
     pub async fn snapshot(&self) {
         let _ = self.task_events.send(TaskEvent::TakeSnapshot).await;

@@ -15,7 +15,7 @@ use super::directories::OlderRun;
 use super::handshakes::keys_of;
 use crate::core::Counter;
 use crate::core::Input;
-use crate::core::hello::{check_versions, first_epoch_entry, validate_hello};
+use crate::core::hello::{check_versions, validate_hello};
 use crate::raft::store::Identity;
 use crate::tokio_shell::replication::RaftEndpoint;
 
@@ -24,13 +24,13 @@ impl Node {
     fn hello(&self) -> SeedHello {
         let list = self.handshakes.listed.values().map(|seed| (seed.to_string(), seed.key));
         let history = self.log.store.history();
-        let first_epoch = self.log.store.first_epoch(self.options.first_epoch).filter(|_| history.is_none());
+        let first_epoch = self.log.store.first_epoch(self.first_epoch).entry().filter(|_| history.is_none());
         SeedHello {
             version: VERSION,
             id: self.identity.id,
             directory_id: self.identity.directory_id,
             address: self.options.own.to_string(),
-            list: list.chain(first_epoch.map(first_epoch_entry)).collect(),
+            list: list.chain(first_epoch).collect(),
             history,
             directory: self.directories.own(),
             key_changes: self.options.key.as_ref().map_or_default(|key| key.changes.clone()),
@@ -54,15 +54,19 @@ impl Node {
     pub(super) fn send_history_if_changed(&mut self) {
         if self.log.store.has_other_history(self.handshakes.sent_history.as_ref()) {
             self.handshakes.sent_history = self.log.store.history();
-            // This includes the connections whose first hello is still unanswered, because that hello is now stale. A
-            // new seed would otherwise wait forever for the history that records its directory.
-            let hello = Message::Mesh(MeshMessage::Hello(Box::new(self.hello())));
-            for id in self.connections.ids_where(|kind| matches!(kind, ConnectionKind::MeshOut(_))) {
-                self.send(id, &hello);
-            }
+            self.resend_hello();
             for seed in self.handshakes.hellos.keys().copied().collect::<Vec<_>>() {
                 self.update_raft_gate(seed);
             }
+        }
+    }
+
+    /// Sends a new hello to the other seeds. This includes the connections whose first hello is still unanswered, because that
+    /// hello is now stale. A new seed would otherwise wait forever for the history that records its directory.
+    pub(super) fn resend_hello(&mut self) {
+        let hello = Message::Mesh(MeshMessage::Hello(Box::new(self.hello())));
+        for id in self.connections.ids_where(|kind| matches!(kind, ConnectionKind::MeshOut(_))) {
+            self.send(id, &hello);
         }
     }
 

@@ -120,6 +120,7 @@ impl Node {
                 let _ = reply.send(all_metrics(&mut self.core, self.options.max_version));
             }
             TaskEvent::Problems(reply) => drop(reply.send(self.core.problems())),
+            TaskEvent::Holders(reply) => drop(reply.send(self.core.registry().holders().len())),
             TaskEvent::TakeSnapshot => {
                 if let Some(consensus) = self.log.consensus() {
                     tokio::spawn(async move { consensus.snapshot().await });

@@ -34,7 +34,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use coterie_common::access::denials::DenialLog;
-use coterie_common::base::clock::{Clock, entropy};
+use coterie_common::base::clock::{Clock, entropy, wall};
 use coterie_common::base::limits::INBOX_FRAMES_MAX;
 use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::dial::route_seed;
@@ -45,7 +45,7 @@ use coterie_common::net::tcp::{self, Bound};
 use coterie_common::net::{EventLog, Failure, Prober, Timer, listener};
 use coterie_common::wire::compression::Compressor;
 use coterie_common::wire::message::{MeshMessage, SeedId};
-use coterie_common::{EventLine, Instant, Role, majority};
+use coterie_common::{Epoch, EventLine, Instant, Role, Version, majority};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -66,6 +66,7 @@ use warnings::WarningLimiter;
 use super::config::{Options, core_config};
 use super::mesh::Mesh;
 use super::successor;
+use crate::core::hello::FirstEpoch;
 use crate::core::{Input, Seed};
 use crate::raft::Store;
 use crate::raft::store::Identity;
@@ -153,6 +154,8 @@ struct Node {
     options: Options,
     /// The seed ID and directory ID from the store.
     identity: Identity,
+    /// The epoch above which this seed wants a new cluster to start.
+    first_epoch: FirstEpoch,
     clock: Clock,
     core: Seed,
     event_log: Arc<EventLog>,
@@ -188,6 +191,12 @@ impl Node {
         let directory_id = directory_id | 1;
         let data_error = |error| data_directory_failure(&options.data, &error);
         let identity = store.identity(Identity { id: rank, directory_id }).map_err(data_error)?;
+        let first_epoch = match options.first_epoch {
+            Some(epoch) => FirstEpoch::Fixed(epoch),
+            // This seed may bootstrap with seeds of 0.5.0.
+            None if options.max_version < Version::NINTH => FirstEpoch::Fixed(Epoch(0)),
+            None => FirstEpoch::Clock(store.creation_time(wall()).map_err(data_error)?),
+        };
         check_own_record(&store, identity, &options)?;
         if let Some(report) = store.divergence_mark().map_err(data_error)? {
             return Err(diverged_directory_failure(&options, &store, &report));
@@ -224,6 +233,7 @@ impl Node {
             handshakes: Handshakes::new(ids),
             directories,
             identity,
+            first_epoch,
             clock,
             core,
             event_log: Arc::new(event_log),

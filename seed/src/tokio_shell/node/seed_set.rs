@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::Epoch;
 use coterie_common::health::warnings::{NOT_IN_CLUSTER, SEED_NOT_CONNECTED};
 use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::Failure;
@@ -19,7 +20,7 @@ use super::events::TaskEvent;
 use super::handshakes::{entries, keys_of};
 use super::shutdown::Reason;
 use crate::core::bootstrap::{Bootstrap, Decision, decide};
-use crate::core::hello::removal_reason;
+use crate::core::hello::{FirstEpoch, removal_reason};
 use crate::core::{Commit, Input, Payload};
 use crate::tokio_shell::dial;
 
@@ -60,8 +61,16 @@ impl Node {
                 None
             }
             Decision::Bootstrap(bootstrap) => {
+                let hellos = seeds.iter().filter_map(|seed| self.handshakes.hellos.get(seed));
+                let epoch = match self.log.store.first_epoch(self.first_epoch).agree(hellos) {
+                    Ok(epoch) => epoch,
+                    Err(text) => {
+                        self.core.set_warning(&NOT_IN_CLUSTER, Some(text));
+                        return Ok(());
+                    }
+                };
                 self.handshakes.warn_of_excluded_seeds(self.identity.id, &seeds);
-                self.begin_log_at_first_epoch(&seeds)?;
+                self.begin_log_at(epoch, &seeds)?;
                 self.step(Input::Bootstrap(bootstrap));
                 Some(seeds)
             }
@@ -85,15 +94,24 @@ impl Node {
         Ok(())
     }
 
-    /// Performs `--first-epoch` if the log is empty. Raft then finds the log initialised, and writes no initial entry.
-    fn begin_log_at_first_epoch(&mut self, seeds: &[SeedId]) -> Result<(), Failure> {
-        let Some(epoch) = self.log.store.first_epoch(self.options.first_epoch) else { return Ok(()) };
+    /// Begins an empty log at `epoch`, unless that is 0. Raft then finds the log initialised, and writes no initial entry.
+    fn begin_log_at(&mut self, epoch: Epoch, seeds: &[SeedId]) -> Result<(), Failure> {
+        if epoch == Epoch(0) {
+            return Ok(());
+        }
         let voters: BTreeSet<SeedId> = seeds.iter().copied().collect();
         let begun = self.log.store.begin_log_at(epoch, voters.clone());
         if begun.map_err(|error| data_directory_failure(&self.options.data, &error))? {
             // The core started before the snapshot existed.
             let initial = Commit { index: epoch.0, payload: Payload::Seeds(vec![voters]) };
             self.step(Input::Committed(vec![initial]));
+            // A seed that has not decided yet must begin at the same epoch, even if another directory is replaced first.
+            self.resend_hello();
+            if matches!(self.first_epoch, FirstEpoch::Clock(time) if epoch < time) {
+                tracing::warn!(
+                    "the epochs start at {epoch}, which another seed has stated; if that seed has an old --first-epoch, fencing tokens can repeat"
+                );
+            }
         }
         Ok(())
     }

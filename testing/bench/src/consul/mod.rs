@@ -161,7 +161,8 @@ fn with_coterie<T>(
     measure: impl FnOnce(&mut Coterie<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let peer_args = ["--messages", "0", "--consul", "0", "--http", "0"].map(str::to_owned).to_vec();
-    let layout = Layout { peer_args, seed_args: lease.seed_args(), ..measured::layout(SERVERS, 0)? };
+    let peer_args = [peer_args, lease.node_args()].concat();
+    let layout = Layout { peer_args, seed_args: lease.node_args(), ..measured::layout(SERVERS, 0)? };
     with_cluster(Some(directory), layout, |cluster| {
         cluster.start_all()?;
         measure(&mut Coterie { cluster, lease })

@@ -113,7 +113,8 @@ fn report(results: &mut Results, case: Case, rounds: &[Round], detect: &Series) 
 /// Starts a cluster, and kills and restarts one backend in each of `count` rounds.
 fn measure(case: Case, count: usize, lease: LeaseArgs, directory: &Path) -> Result<Vec<Round>, Failure> {
     let peer_args = ["--messages", "0", "--dns", "127.0.0.1:0"].map(str::to_owned).to_vec();
-    let layout = Layout { peer_args, seed_args: lease.seed_args(), ..measured::layout(SEEDS, 1)? };
+    let peer_args = [peer_args, lease.node_args()].concat();
+    let layout = Layout { peer_args, seed_args: lease.node_args(), ..measured::layout(SEEDS, 1)? };
     with_cluster(Some(directory), layout, |cluster| {
         let lookup = Lookup::connect(start_dns(cluster)?, SERVICE)?;
         // Dropping the runtime ends the load and the member, before the cluster stops.
@@ -180,7 +181,7 @@ impl Bench<'_> {
         let program = std::env::current_exe()?.display().to_string();
         let (service, address) = (format!("{SERVICE}:{port}"), format!("127.0.0.1:{port}"));
         let args = ["--service", &service, "--drain-time", "0s", "--", &program, "backend", &address];
-        self.cluster.layout.peer_args = args.map(str::to_owned).to_vec();
+        self.cluster.layout.peer_args = [self.lease.node_args(), args.map(str::to_owned).to_vec()].concat();
         self.cluster.start(node)?;
         self.wait("a backend's first answer", port, |seen| seen.process)?;
         let is_complete = |ports: Option<Vec<u16>>| ports.is_some_and(|it| it.len() == self.backends.len());

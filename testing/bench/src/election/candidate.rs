@@ -4,12 +4,12 @@
 //! and the next line makes it campaign again.
 
 use std::net::Ipv4Addr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Address;
 use coterie_common::base::clock::wall;
-use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::ports::free;
 use coterie_common::net::{Authenticator, EventLogOptions, Failure, tcp};
@@ -33,9 +33,9 @@ pub(crate) struct CandidateArgs {
     /// Address of a seed; repeatable
     #[arg(long, required_unless_present = "etcd")]
     seed: Vec<Address>,
-    /// Timing preset of the peer
-    #[arg(long, default_value = "default")]
-    network: NetworkKind,
+    /// Socket of the peer that proves this process's exit
+    #[arg(long)]
+    witness: Option<PathBuf>,
     /// Client address of an etcd server, to use instead of Coterie
     #[arg(long, conflicts_with = "seed")]
     etcd: Option<Address>,
@@ -63,7 +63,8 @@ pub(crate) fn run(args: &CandidateArgs) -> Result<(), Failure> {
         match args.etcd {
             Some(server) => lead_repeatedly(args.number, EtcdCandidate::start(server)?).await,
             None => {
-                let peer = join(&args.seed, args.network, format!("candidate_{}.log", args.number)).await?;
+                let peer =
+                    join(&args.seed, args.witness.clone(), format!("candidate_{}.log", args.number)).await?;
                 lead_repeatedly(args.number, peer).await
             }
         }
@@ -107,7 +108,7 @@ fn print(report: Report) {
 /// Starts a peer on a free port, and waits until it is a member with a neighbour.
 pub(crate) async fn join(
     seeds: &[Address],
-    network: NetworkKind,
+    witness: Option<PathBuf>,
     log_file: String,
 ) -> Result<Handle, Failure> {
     let address = free(Ipv4Addr::LOCALHOST.into(), 1)?.remove(0);
@@ -126,16 +127,13 @@ pub(crate) async fn join(
             stdout: false,
         },
         console: false,
-        core: Config {
-            messages: 0,
-            ping_interval: network.ping_interval(),
-            ping_misses: network.ping_misses(),
-            patience: network.patience(),
-            ..Config::default()
-        },
+        core: Config { messages: 0, ..Config::default() },
         auth: Authenticator::default(),
     };
     let (handle, _running) = peer::start(tcp::bind(address.socket())?, options)?;
+    if let Some(socket) = witness {
+        tokio::spawn(peer::keep_witness(handle.clone(), socket));
+    }
     while handle.status().await.ok_or_else(|| Failure::running("the peer has stopped"))?.neighbours.is_empty()
     {
         tokio::time::sleep(POLL_INTERVAL).await;

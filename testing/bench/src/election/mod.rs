@@ -12,15 +12,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::Failure;
 use coterie_common::net::options::value_name;
-use coterie_local_cluster::Layout;
+use coterie_local_cluster::{Cluster, Layout};
 
 use super::fault::Fault;
 use super::nodes::{seed_addresses, with_cluster};
 use super::others::{CompareArgs, etcd};
-use super::{Results, ResultsArgs, Series, detect, in_directory};
+use super::{Results, ResultsArgs, Series, detect, in_directory, logs};
 use crate::measured;
 use contest::{Contest, Ending};
 
@@ -29,6 +28,9 @@ pub(super) const SERVERS: usize = 3;
 
 /// The pause before each fault. It lets the last candidate's campaign commit and the overlay repair itself.
 pub(super) const PAUSE: Duration = Duration::from_millis(300);
+
+/// The socket of the witness, in the directory in which all processes of a cluster run.
+const WITNESS_SOCKET: &str = "witness.sock";
 
 /// Command-line options of `benchmark election`.
 #[derive(Args, Clone, Debug)]
@@ -54,13 +56,13 @@ pub(super) struct ElectionArgs {
 /// A way to end a leadership, with the options of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Case {
-    /// kill -9 of the leader, without leases
+    /// kill -9 of the leader, whose exit a peer proves
     Kill,
     /// The leader resigns and stays a member
     Resign,
-    /// kill -9 of the leader, with --lease 200ms
+    /// kill -9 of the leader, without a witness and with --lease 200ms
     Lease,
-    /// SIGSTOP of the leader, with --network lan
+    /// SIGSTOP of the leader, with --lease 200ms
     Stop,
 }
 
@@ -73,8 +75,8 @@ impl Case {
         }
     }
 
-    /// Returns the range of the random extra pause before a fault. It spans at least one interval of the pings that
-    /// detect the fault, so that the rounds hit all phases of it.
+    /// Returns the range of the random extra pause before a fault. It spans at least one interval between two renewals
+    /// of the lease, so that the rounds hit all phases of it.
     fn jitter(self) -> Range<Duration> {
         match self {
             Case::Kill | Case::Resign => Duration::ZERO..Duration::from_millis(1),
@@ -185,20 +187,36 @@ pub(super) fn takeovers(
     candidates: usize,
     rounds: usize,
 ) -> Result<Series, Failure> {
-    let network = if case == Case::Stop { NetworkKind::Lan } else { NetworkKind::Default };
-    let mut candidate_args = vec!["--network".to_owned(), value_name(&network)];
-    let mut seed_args = candidate_args.clone();
-    if case == Case::Lease {
-        seed_args.extend(["--lease".to_owned(), "200ms".to_owned()]);
-    }
-    let layout = Layout { seed_args, ..measured::layout(SERVERS, 0)? };
+    let layout = match case {
+        Case::Kill | Case::Resign => layout_with_witness()?,
+        Case::Lease | Case::Stop => {
+            Layout { seed_args: vec!["--lease=200ms".to_owned()], ..measured::layout(SERVERS, 0)? }
+        }
+    };
     with_cluster(Some(directory), layout, |cluster| {
-        cluster.start_all()?;
-        candidate_args.extend(seed_addresses(cluster).iter().map(|seed| format!("--seed={seed}")));
+        let candidate_args = start_for_candidates(cluster)?;
         Contest::new(directory, candidate_args, candidates)
             .and_then(|contest| contest.measure(case.ending(), rounds, PAUSE, case.jitter()))
             .map_err(|problem| with_logs(&problem, directory))
     })
+}
+
+/// Returns a layout with one peer, which proves the exits of the candidates. Without it, a kill would cost a lease.
+pub(super) fn layout_with_witness() -> Result<Layout, Failure> {
+    let peer_args = vec!["--messages=0".to_owned(), format!("--socket={WITNESS_SOCKET}")];
+    Ok(Layout { peer_args, ..measured::layout(SERVERS, usize::from(cfg!(unix)))? })
+}
+
+/// Starts the seeds and the witness, if the cluster has one. Returns the arguments that name them to a candidate.
+pub(super) fn start_for_candidates(cluster: &mut Cluster) -> Result<Vec<String>, Failure> {
+    cluster.start_all()?;
+    let mut args: Vec<String> = seed_addresses(cluster).iter().map(|seed| format!("--seed={seed}")).collect();
+    if cluster.nodes.len() > SERVERS {
+        let has_joined = || cluster.events().iter().any(|(_, event)| event.event == "JOINED").then_some(());
+        logs::poll_until("the witness to join", has_joined).map_err(Failure::running)?;
+        args.push(format!("--witness={WITNESS_SOCKET}"));
+    }
+    Ok(args)
 }
 
 pub(super) fn median_ratio(times: &Series, base: &Series) -> f64 {

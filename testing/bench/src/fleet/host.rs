@@ -47,6 +47,9 @@ pub(crate) struct HostArgs {
     /// Request urgent pushes of withdrawals
     #[arg(long)]
     pub(super) reads_services: bool,
+    /// Ask for a lease
+    #[arg(long)]
+    pub(super) wants_lease: bool,
     /// Yield the CPU to other processes
     #[arg(long)]
     pub(super) low_priority: bool,
@@ -84,6 +87,7 @@ pub(crate) fn run(args: HostArgs) -> Result<(), Failure> {
         was_cut_off: Cell::new(false),
         links: args.link,
         reads_services: args.reads_services,
+        wants_lease: args.wants_lease,
         probes: probes.handle().clone(),
         join_permits: Semaphore::new(CONCURRENT_JOINS_MAX),
         clock: Clock::start(),
@@ -154,6 +158,7 @@ impl Host {
             .args(args.token_file.iter().flat_map(|file| ["--token-file".as_ref(), file.as_os_str()]))
             .args(args.link.iter().map(|link| format!("--link={link}")))
             .args(args.reads_services.then_some("--reads-services"))
+            .args(args.wants_lease.then_some("--wants-lease"))
             .args(args.low_priority.then_some("--low-priority"));
         let process = NodeProcess::spawn(command.stdin(Stdio::piped()).stdout(stdout))?;
         Ok(Host { process, answers: BufReader::new(answers) })

@@ -36,6 +36,7 @@ pub(super) struct Shared {
     /// The links that each member reports.
     pub(super) links: Vec<Address>,
     pub(super) reads_services: bool,
+    pub(super) wants_lease: bool,
     /// The runtime that answers probes. It has its own thread, so that no member delays another member's answer.
     pub(super) probes: tokio::runtime::Handle,
     pub(super) join_permits: Semaphore,
@@ -108,6 +109,7 @@ impl<'a> FleetMember<'a> {
             seeds: &shared.seeds,
             links: &shared.links,
             reads_services: shared.reads_services,
+            wants_lease: shared.wants_lease,
             clock: shared.clock,
             auth,
             token: shared.token.as_ref(),
@@ -138,7 +140,7 @@ impl<'a> FleetMember<'a> {
             let deadline = self.poll_timers();
             let is_settled = self.pending.is_none()
                 && self.light.ready_sessions() == self.light.sessions.len()
-                && self.light.grants.is_active();
+                && self.light.is_active();
             progress.set(is_settled.then_some(self.light.epoch));
             tokio::select! {
                 received = self.light.next() => {

@@ -136,7 +136,7 @@ fn run_fleet(
 ) -> Result<Summary, Failure> {
     let mut layout = Layout {
         secure: args.secure,
-        seed_args: args.lease.seed_args(),
+        seed_args: args.lease.node_args(),
         ..measured::layout(SEEDS, args.peers as usize)?
     };
     let name = if let Some(program) = baseline {

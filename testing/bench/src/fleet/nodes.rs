@@ -58,7 +58,11 @@ pub(super) struct Fleet<'a> {
 
 impl<'a> Fleet<'a> {
     /// Starts the seeds, the complete peers, the canary, and the processes for the other light members.
-    pub(super) fn start(cluster: &'a mut Cluster, reads_services: bool) -> Result<(Self, Canary), Failure> {
+    pub(super) fn start(
+        cluster: &'a mut Cluster,
+        reads_services: bool,
+        wants_lease: bool,
+    ) -> Result<(Self, Canary), Failure> {
         let fixed = ["--messages=0", "--dns=127.0.0.1:0", "--campaign=scheduler", "--shard-group=jobs:1024"];
         let tags = tags(1).into_iter().map(|(key, value)| format!("--tag={key}={value}"));
         let services =
@@ -78,7 +82,8 @@ impl<'a> Fleet<'a> {
             member: None,
             token: token_file.as_deref().map(read_token).transpose()?,
         });
-        let args = HostArgs { seed, seed_key, token_file, link, reads_services, low_priority: true };
+        let args =
+            HostArgs { seed, seed_key, token_file, link, reads_services, wants_lease, low_priority: true };
         let mut fleet = Fleet {
             cluster,
             auth,

@@ -41,7 +41,7 @@ pub(super) fn measure(
     args: &FleetArgs,
     results: &mut Results,
 ) -> Result<Summary, Failure> {
-    let (fleet, canary) = Fleet::start(cluster, args.all_read_services)?;
+    let (fleet, canary) = Fleet::start(cluster, args.all_read_services, args.lease.is_wanted())?;
     let light = (CANARY + 1..size - args.peers).collect();
     let mut run = Run { fleet, canary, name, size, light, results };
     let start = run.start()?;
@@ -125,7 +125,7 @@ impl Run<'_> {
         self.catch_up().map(|()| seed)
     }
 
-    /// Kills the complete peer that leads the election. Its neighbours detect that.
+    /// Kills the complete peer that leads the election. It has no witness, so its successor waits for its lease.
     fn takeover(&mut self) -> Result<(), Failure> {
         let (leader, _) =
             self.fleet.elected.take().ok_or_else(|| Failure::running("the election has no leader"))?;

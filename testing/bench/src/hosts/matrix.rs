@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::leases::LeaseArgs;
+use crate::nodes::NO_TOLERANCE;
 use crate::{Results, ResultsArgs, Series, logs};
 use clap::{Args, ValueEnum};
 use coterie_common::base::clock::wall;
@@ -158,8 +159,8 @@ impl Matrix {
         let plan = HostLayout {
             seeds: args.seeds,
             peers: args.peers,
-            seed_args: args.lease.seed_args(),
-            peer_args: ["--messages", "0"].map(str::to_owned).into(),
+            seed_args: [args.lease.node_args(), vec![NO_TOLERANCE.to_owned()]].concat(),
+            peer_args: [args.lease.node_args(), vec!["--messages=0".to_owned()]].concat(),
         };
         let mut lab = Lab::new(HostKind::Namespaces { program: crate::measured::program()? }, &plan)?;
         if with_disks {

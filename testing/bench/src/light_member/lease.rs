@@ -15,14 +15,11 @@ pub(crate) struct Grants {
     ends: BTreeMap<SeedId, Instant>,
     /// The end of the lease, while the member has one.
     until: Option<Instant>,
-    /// Whether the seeds have announced leases.
-    pub(super) is_needed: bool,
     lapses: u32,
 }
 
 impl Grants {
     pub(super) fn handle_lease(&mut self, now: Instant, lease: &Lease, seeds: usize) {
-        self.is_needed = true;
         self.poll_lapse(now);
         if lease.granted.is_some() {
             self.ends.insert(lease.by, Instant::from_nanos(lease.nonce) + lease.time.mul_f64(USABLE));
@@ -42,9 +39,9 @@ impl Grants {
         std::mem::take(&mut self.lapses)
     }
 
-    /// Returns whether the member has a lease, or needs none.
-    pub(crate) fn is_active(&self) -> bool {
-        !self.is_needed || self.until.is_some()
+    /// Returns whether the member has a lease.
+    pub(super) fn is_active(&self) -> bool {
+        self.until.is_some()
     }
 }
 

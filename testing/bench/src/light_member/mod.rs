@@ -1,7 +1,8 @@
 //! A light member: it uses the seeds as a peer does, but has no overlay and stores no view.
 //!
-//! It registers, keeps sessions with a quorum of the seeds, or with all if they grant leases. It pings them and decodes every message. Each member has a
-//! number, which selects its loopback address. A stub peer must answer the probes of that address.
+//! It registers, and keeps sessions with a quorum of the seeds, or with all if it wants a lease. It pings them and decodes
+//! every message. Each member has a number, which selects its loopback address. A stub peer must answer the probes of
+//! that address.
 
 mod decode;
 mod lease;
@@ -13,14 +14,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::base::clock::Clock;
+use coterie_common::base::limits::LEASE_RANGE;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::PING_EVERY;
 use coterie_common::wire::message::{
-    CloseReason, ClusterId, Credentials, Joiner, Links, Registration, SessionMessage,
+    CloseReason, ClusterId, Credentials, HolderMessage, Joiner, Links, Registration, SessionMessage,
 };
 use coterie_common::{
-    Address, Build, Epoch, Incarnation, Instant, MemberId, Message, RejectReason, RunId, Tags, Token,
-    Version, majority,
+    Address, Build, Epoch, Extensions, Incarnation, Instant, MemberId, Message, RejectReason, RunId, Tags,
+    Token, Version, majority,
 };
 use tokio::time::{sleep, timeout_at};
 
@@ -53,6 +55,8 @@ pub(crate) struct Config<'a> {
     /// The links that the member reports. Without any, the seeds would keep repairing the overlay.
     pub(crate) links: &'a [Address],
     pub(crate) reads_services: bool,
+    /// Whether the member asks for a lease of the seeds' length.
+    pub(crate) wants_lease: bool,
     pub(crate) clock: Clock,
     /// The member's key and its join token. Both are empty in an insecure cluster.
     pub(crate) auth: Authenticator,
@@ -148,7 +152,7 @@ impl<'a> LightMember<'a> {
 
     pub(crate) async fn open_missing_sessions(&mut self) -> Result<(), String> {
         let (seeds, now) = (self.config.seeds.len(), self.config.clock.now());
-        let needs_all = self.grants.is_needed && now >= self.next_dial;
+        let needs_all = self.config.wants_lease && now >= self.next_dial;
         while self.sessions.len() < if needs_all { seeds } else { majority(seeds) } {
             let open =
                 SessionMessage::Open { member: self.id, run_id: self.config.run_id, epoch: self.epoch };
@@ -164,6 +168,11 @@ impl<'a> LightMember<'a> {
     /// Returns the number of sessions whose seed had a quorum at its last answer.
     pub(crate) fn ready_sessions(&self) -> usize {
         self.sessions.iter().filter(|session| session.is_ready).count()
+    }
+
+    /// Returns whether the member has a lease, or wants none.
+    pub(crate) fn is_active(&self) -> bool {
+        !self.config.wants_lease || self.grants.is_active()
     }
 
     /// Sends the pings that are due, and returns the time of the next.
@@ -216,7 +225,19 @@ impl<'a> LightMember<'a> {
             Message::Close(CloseReason::Ended(_)) => self.is_removed = true,
             Message::Session(message) => match message {
                 SessionMessage::Cluster(cluster) => self.cluster = *cluster,
-                SessionMessage::Lease(lease) => {
+                // Below version 9, seeds with `--lease` grant to every member without a request.
+                SessionMessage::ClusterVersion(version)
+                    if self.config.wants_lease && *version >= Version::NINTH =>
+                {
+                    let request = HolderMessage::Request {
+                        time: *LEASE_RANGE.end(),
+                        extensions: Extensions::default(),
+                    };
+                    let session = &mut self.sessions[index];
+                    session.socket.send(&Message::Session(SessionMessage::Holder(request)));
+                    session.next_ping = Instant::START;
+                }
+                SessionMessage::Lease(lease) if self.config.wants_lease => {
                     self.grants.handle_lease(self.config.clock.now(), lease, self.config.seeds.len());
                     self.renew_every = lease.time / PINGS_PER_LEASE;
                     let session = &mut self.sessions[index];
@@ -274,6 +295,7 @@ mod tests {
             seeds: &seeds,
             links: &[],
             reads_services: false,
+            wants_lease: false,
             clock: Clock::start(),
             auth: Authenticator::default(),
             token: None,

@@ -25,9 +25,9 @@ pub(super) enum Case {
     CutThird,
     /// Pause a member until it gets no requests, and resume it
     Hang,
-    /// Pause a member until it is removed, so that its work moves (Coterie only)
+    /// Pause a member until its lease ends, so that its work moves (only the system coterie)
     Failure,
-    /// Kill a member (Coterie only)
+    /// Kill a member without a lease (not in Serf)
     Kill,
 }
 

@@ -20,13 +20,14 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes. The first member leads the election.
-    pub(super) fn start(kind: HostKind, tolerance: Option<Duration>) -> io::Result<Self> {
-        let work = "--messages=0 --service=web:80 --campaign=job --shard-group=jobs:120"
-            .split(' ')
-            .map(str::to_owned);
-        let peer_args = work.chain(tolerance.map(|time| format!("--pause-tolerance={time:?}"))).collect();
-        let seed_args = vec![format!("--dns={DNS_PORT}")];
+    /// Starts the nodes. With `has_work`, the members own shards and the first leads an election, so all hold leases.
+    pub(super) fn start(kind: HostKind, has_tolerance: bool, has_work: bool) -> io::Result<Self> {
+        let mut peer_args = ["--messages=0", "--service=web:80"].map(str::to_owned).to_vec();
+        if has_work {
+            peer_args.extend(["--campaign=job", "--shard-group=jobs:120"].map(str::to_owned));
+        }
+        let mut seed_args = vec![format!("--dns={DNS_PORT}")];
+        seed_args.extend((!has_tolerance).then(|| crate::nodes::NO_TOLERANCE.to_owned()));
         let mut lab =
             Lab::new(kind, &HostLayout { seeds: SERVERS.len(), peers: MEMBERS.len(), seed_args, peer_args })?;
         (0..=MEMBERS.start).try_for_each(|host| lab.start(host))?;
@@ -34,7 +35,9 @@ impl Cluster {
         dns.connect((Ipv4Addr::LOCALHOST, DNS_PORT))?;
         dns.set_read_timeout(Some(DNS_TIMEOUT))?;
         let mut cluster = Cluster { lab, dns, state: State::default() };
-        cluster.wait_for("a leader", &|state| state.leader_changes > 0 && state.shard_moves > 0)?;
+        if has_work {
+            cluster.wait_for("a leader", &|state| state.leader_changes > 0 && state.shard_moves > 0)?;
+        }
         MEMBERS.skip(1).try_for_each(|host| cluster.lab.start(host))?;
         Ok(cluster)
     }

@@ -23,21 +23,19 @@ use coterie_lab::HostKind;
 use serf::Serf;
 use subject::{MEMBERS, State, Subject};
 
-const TOLERANCE: Duration = Duration::from_secs(6);
-
 /// The time after a start in which the links form and their handshakes fade from the timeouts.
 const WARM_UP: Duration = Duration::from_secs(5);
 
 /// The highest ratio of each median with a tolerance to that of another system.
 const TARGETS: [(&str, System, f64); 3] =
-    [("gone", System::Coterie, 1.15), ("back", System::TunedSerf, 2.0), ("killed", System::Coterie, 1.15)];
+    [("gone", System::Strict, 1.15), ("back", System::TunedSerf, 2.0), ("killed", System::Strict, 1.15)];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 enum System {
-    /// Coterie with its defaults
+    /// Coterie with --pause-tolerance 0s, and members without work or leases
+    Strict,
+    /// Coterie with its default pause tolerance and lease
     Coterie,
-    /// Coterie with --pause-tolerance 6s
-    Tolerant,
     /// Serf with its defaults
     Serf,
     /// Serf with --probe-interval
@@ -51,7 +49,7 @@ pub(crate) struct PausesArgs {
     #[arg(long, requires = "cases")]
     image: Option<String>,
     /// Systems to measure; the last two need `serf` and `consul` on the PATH
-    #[arg(long, value_delimiter = ',', default_value = "coterie,tolerant,serf,tuned-serf")]
+    #[arg(long, value_delimiter = ',', default_value = "strict,coterie,serf,tuned-serf")]
     systems: Vec<System>,
     /// Cases to run, each on a new cluster [default: all]
     #[arg(long, value_delimiter = ',')]
@@ -67,14 +65,15 @@ pub(crate) struct PausesArgs {
 }
 
 impl PausesArgs {
-    fn start(&self, system: System) -> io::Result<Box<dyn Subject>> {
+    fn start(&self, system: System, case: Case) -> io::Result<Box<dyn Subject>> {
         let kind = match &self.image {
             Some(image) => HostKind::Containers { image: image.clone() },
             None => HostKind::Namespaces { program: crate::measured::program()? },
         };
         let mut subject: Box<dyn Subject> = match system {
-            System::Coterie => Box::new(Cluster::start(kind, None)?),
-            System::Tolerant => Box::new(Cluster::start(kind, Some(TOLERANCE))?),
+            // A lease would delay the removal of a member, whatever its tolerance.
+            System::Strict => Box::new(Cluster::start(kind, false, false)?),
+            System::Coterie => Box::new(Cluster::start(kind, true, case != Case::Kill)?),
             System::Serf => Box::new(Serf::start("serf".as_ref(), None)?),
             System::TunedSerf => Box::new(Serf::start("consul".as_ref(), Some(self.probe_interval))?),
         };
@@ -89,7 +88,7 @@ impl PausesArgs {
         let mut series: BTreeMap<_, Vec<_>> = BTreeMap::new();
         let victims: Vec<usize> = MEMBERS.cycle().take(self.rounds.into()).collect();
         for hosts in victims.chunks(MEMBERS.len()) {
-            let subject = &mut *self.start(system)?;
+            let subject = &mut *self.start(system, case)?;
             for &host in hosts {
                 cases::settle();
                 let times = match case {
@@ -113,8 +112,12 @@ pub(crate) fn run(args: &PausesArgs) -> Result<(), Failure> {
         Results::new(format!("Pauses and outages among {} members", MEMBERS.len()), args.results);
     let (mut medians, mut failed) = (BTreeMap::new(), Vec::new());
     for &case in if args.cases.is_empty() { Case::value_variants() } else { &args.cases } {
-        for &system in args.systems.iter().filter(|system| case <= Case::Hang || **system <= System::Tolerant)
-        {
+        let applies = |system: &System| match case {
+            Case::Failure => *system == System::Coterie,
+            Case::Kill => *system <= System::Coterie,
+            _ => true,
+        };
+        for system in args.systems.iter().copied().filter(applies) {
             if case >= Case::Hang {
                 for (measure, times) in args.measure(system, case)? {
                     let (name, series) = (format!("{measure} {}", value_name(&system)), Series::new(times));
@@ -125,25 +128,25 @@ pub(crate) fn run(args: &PausesArgs) -> Result<(), Failure> {
             }
             let count = if matches!(case, Case::PauseOne | Case::CutOne) { 1 } else { MEMBERS.len() / 3 };
             let is_cut = matches!(case, Case::CutOne | Case::CutThird);
-            let subject = &mut *args.start(system)?;
+            let subject = &mut *args.start(system, case)?;
             let State { removals, leader_changes, shard_moves, .. } = cases::disturb(subject, count, is_cut)?;
             let costs =
                 [("removals", removals), ("leader_changes", leader_changes), ("shard_moves", shard_moves)];
-            let costs = if system <= System::Tolerant { &costs[..] } else { &costs[..1] };
+            let costs = if system == System::Coterie { &costs[..] } else { &costs[..1] };
             let name = format!("{} {}", value_name(&case), value_name(&system));
             let cells: Vec<String> = costs.iter().map(|(name, count)| format!("{name}={count}")).collect();
             results.add(&name, format_args!("{name:<24} {}", cells.join(" ")), costs);
-            if system == System::Tolerant && removals + leader_changes + shard_moves > 0 {
+            if system == System::Coterie && removals + leader_changes + shard_moves > 0 {
                 failed.push(subject.lab().keep_files().display().to_string());
             }
         }
     }
     for (measure, other, target) in TARGETS {
         if let Some((own, theirs)) =
-            medians.get(&(measure, System::Tolerant)).zip(medians.get(&(measure, other)))
+            medians.get(&(measure, System::Coterie)).zip(medians.get(&(measure, other)))
         {
             let (name, ratio) =
-                (format!("{measure} tolerant/{}", value_name(&other)), own.div_duration_f64(*theirs));
+                (format!("{measure} coterie/{}", value_name(&other)), own.div_duration_f64(*theirs));
             let verdict = if ratio <= target { "met" } else { "missed" };
             results.add(
                 &name,

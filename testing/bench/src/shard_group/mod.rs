@@ -18,10 +18,9 @@ use coterie_common::base::limits::GROUP_SHARDS_MAX;
 use coterie_common::net::Failure;
 
 use super::election::{self, PAUSE, SERVERS, median_ratio, with_logs};
-use super::nodes::{seed_addresses, with_cluster};
+use super::nodes::with_cluster;
 use super::others::{CompareArgs, zookeeper};
 use super::{Results, ResultsArgs, Series, in_directory};
-use crate::measured;
 use fleet::Fleet;
 use registry::BalancedGroup;
 
@@ -61,7 +60,7 @@ pub(super) struct ShardGroupArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Case {
-    /// kill -9 of a worker, without leases
+    /// kill -9 of a worker, whose exit a peer proves
     Kill,
     /// A worker withdraws and joins again, timed from the first release
     Move,
@@ -169,13 +168,12 @@ impl Bench<'_> {
         measure: impl FnOnce(Fleet) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let (directory, program) = (self.directory.join(name), std::env::current_exe()?);
-        with_cluster(Some(&directory), measured::layout(SERVERS, 0)?, |cluster| {
-            cluster.start_all()?;
-            let seeds = seed_addresses(cluster);
+        with_cluster(Some(&directory), election::layout_with_witness()?, |cluster| {
+            let cluster_args = election::start_for_candidates(cluster)?;
             let command = |worker: usize| {
                 let mut command = Command::new(&program);
                 command.args(["worker", &worker.to_string(), &self.args.shards.to_string()]);
-                command.args(seeds.iter().map(|seed| format!("--seed={seed}")));
+                command.args(&cluster_args);
                 command
             };
             Fleet::start(&directory, self.args.workers.into(), self.args.shards, &command)

@@ -4,12 +4,12 @@
 //! line makes it join again.
 
 use std::future::poll_fn;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Address;
 use coterie_common::base::clock::wall;
-use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::Failure;
 use coterie_peer::tokio_shell::{CandidacyState, ShardHandle, ShardState};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
@@ -31,6 +31,9 @@ pub(crate) struct WorkerArgs {
     /// Address of a seed; repeatable
     #[arg(long, required = true)]
     seed: Vec<Address>,
+    /// Socket of the peer that proves this process's exit
+    #[arg(long)]
+    witness: Option<PathBuf>,
 }
 
 /// Runs the worker until its stdin closes or it is killed.
@@ -41,7 +44,7 @@ pub(crate) fn run(args: &WorkerArgs) -> Result<(), Failure> {
 }
 
 async fn work(args: &WorkerArgs) -> Result<(), Failure> {
-    let peer = join(&args.seed, NetworkKind::Default, format!("worker_{}.log", args.number)).await?;
+    let peer = join(&args.seed, args.witness.clone(), format!("worker_{}.log", args.number)).await?;
     let mut orders = stdin_lines();
     let (reports, unprinted) = mpsc::unbounded_channel();
     spawn_local(print_reports(unprinted));

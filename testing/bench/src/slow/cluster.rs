@@ -170,7 +170,7 @@ impl Cluster {
             (Role::Seed, false) => "",
             (Role::Seed, true) => "--http-token http.token --lease 10s",
             (Role::Peer, false) => "--messages 0",
-            (Role::Peer, true) => "--messages 0 --http-token http.token --token-file join.token",
+            (Role::Peer, true) => "--messages 0 --http-token http.token --token-file join.token --lease 10s",
         };
         let line = format!("--consul {} --http-monitor {monitor_port} {options}", node.api.port);
         let mut args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();

@@ -18,7 +18,7 @@ pub(super) const SITE_PEERS: usize = 40;
 pub(super) enum System {
     /// Coterie without keys or leases
     Coterie,
-    /// Coterie with keys and a lease of 10 s
+    /// Coterie with keys, and a lease of 10 s for each peer
     CoterieSecure,
     /// Consul without encryption
     Consul,

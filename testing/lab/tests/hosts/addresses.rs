@@ -220,7 +220,7 @@ pub(crate) fn running_cluster_outlasts_its_name_server() {
         let mut host = Host::new(&["10.9.0.1", "10.9.0.2", "10.9.0.3"], "a:5011\nb:5011\nc:5011\n");
         host.set_names("10.9.0.1 a\n10.9.0.2 b\n10.9.0.3 c\n");
         for seed in ["a", "b", "c"] {
-            host.start(seed, &format!("seed {seed} 5011"));
+            host.start(seed, &format!("seed {seed} 5011 --pause-tolerance 0s"));
         }
         // Each peer has dialled only two of the seeds.
         for port in 6001..=6004 {
@@ -301,13 +301,10 @@ pub(crate) fn nodes_behind_nat_reach_themselves() {
     first.sh(&format!(
         r#""$0" keygen; "$0" token --key-file seed_*.key --to {to}/token; cp config.csv *.key {to}; echo secret >reads"#
     ));
-    first.start(
-        "seed",
-        "seed 10.8.0.1 5011 --listen 0.0.0.0:5011 --lease 10s --http 8080 --http-read-token reads",
-    );
+    first.start("seed", "seed 10.8.0.1 5011 --listen 0.0.0.0:5011 --http 8080 --http-read-token reads");
     second.start(
         "peer",
-        "peer 10.8.0.2 6001 --listen 0.0.0.0:6001 --token-file token --http-monitor 0.0.0.0:8000 \
+        "peer 10.8.0.2 6001 --listen 0.0.0.0:6001 --lease 10s --token-file token --http-monitor 0.0.0.0:8000 \
          --service web:8000,db:5432 --health-check web=http:/health --health-check db=tcp",
     );
     second.wait_for("peer", "SERVICE_HEALTHY service=web");

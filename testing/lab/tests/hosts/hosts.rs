@@ -10,6 +10,9 @@ use coterie_local_cluster::LogEvent;
 
 use super::common::{ClusterLogs, program};
 
+/// Makes the seeds remove a silent member as soon as they detect it. A tolerance would hide slow and false detections.
+const NO_TOLERANCE: &str = "--pause-tolerance=0s";
+
 /// A cluster of hosts, and all events read from its logs so far.
 pub(crate) struct Hosts {
     pub(crate) lab: Lab,
@@ -55,19 +58,29 @@ impl Hosts {
 
     /// Starts a cluster whose nodes all run with `--network NETWORK`.
     pub(crate) fn start_cluster_on(network: &str, kind: HostKind, seeds: usize, peers: usize) -> Self {
-        let seed_args = ["--network", network].map(str::to_owned);
-        let peer_args = [&seed_args[..], &["--messages", "0"].map(str::to_owned)].concat();
-        let plan = HostLayout { seeds, peers, seed_args: seed_args.into(), peer_args };
-        let mut hosts =
-            Hosts { lab: Lab::new(kind, &plan).expect("the hosts are created"), seen: Vec::new() };
+        let seed_args = ["--network", network, NO_TOLERANCE];
+        let peer_args = ["--network", network, "--messages", "0"];
+        let mut hosts = Self::create_with(kind, seeds, peers, &seed_args, &peer_args);
         hosts.start_all();
         hosts
     }
 
-    /// Creates the hosts without starting their nodes.
+    /// Creates the hosts without starting their nodes. The seeds have no pause tolerance.
     pub(crate) fn create(kind: HostKind, seeds: usize, peers: usize, peer_args: &[&str]) -> Self {
-        let peer_args = peer_args.iter().map(|arg| (*arg).to_owned()).collect();
-        let plan = HostLayout { seeds, peers, seed_args: Vec::new(), peer_args };
+        Self::create_with(kind, seeds, peers, &[NO_TOLERANCE], peer_args)
+    }
+
+    /// Like [`Hosts::create`], but the seeds have only `seed_args`.
+    pub(crate) fn create_with(
+        kind: HostKind,
+        seeds: usize,
+        peers: usize,
+        seed_args: &[&str],
+        peer_args: &[&str],
+    ) -> Self {
+        let [seed_args, peer_args] =
+            [seed_args, peer_args].map(|args| args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>());
+        let plan = HostLayout { seeds, peers, seed_args, peer_args };
         Hosts { lab: Lab::new(kind, &plan).expect("the hosts are created"), seen: Vec::new() }
     }
 

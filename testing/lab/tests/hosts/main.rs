@@ -13,6 +13,7 @@ mod cpu_quota;
 mod disks;
 mod hosts;
 mod large_packets;
+mod leases;
 mod loss;
 mod matrix;
 mod names;
@@ -236,6 +237,27 @@ fn lan_preset_detects_fast_and_tolerates_loss() {
 }
 
 #[test]
+fn cut_off_plain_member_is_marked_and_tolerated() {
+    if let Some(material) = namespaces() {
+        leases::cut_off_plain_member_is_marked_and_tolerated(material);
+    }
+}
+
+#[test]
+fn cut_off_holder_is_marked_and_tolerated() {
+    if let Some(material) = namespaces() {
+        leases::cut_off_holder_is_marked_and_tolerated(material);
+    }
+}
+
+#[test]
+fn distant_holder_names_the_lease_that_fits() {
+    if let Some(material) = namespaces() {
+        leases::distant_holder_names_the_lease_that_fits(material);
+    }
+}
+
+#[test]
 fn cluster_recovers_from_leader_and_peer_faults() {
     if namespaces().is_some() {
         matrix::cluster_recovers_from_leader_and_peer_faults();
@@ -273,6 +295,7 @@ macro_rules! scenario_tests {
 
 scenario_tests! {
     killed_peer_is_removed_and_rejoins
+    killed_plain_peer_waits_for_no_tolerance_or_lease
     stopped_node_leaves_gracefully
     paused_peer_is_removed_and_rejoins
     disconnected_peer_is_removed_and_rejoins

@@ -25,7 +25,17 @@ const WORST_CUT_TIME: Duration = Duration::from_millis(6_500);
 const CUT_TIME: Duration = Duration::from_secs(12);
 
 pub(crate) fn killed_peer_is_removed_and_rejoins(kind: HostKind) {
-    let mut hosts = Hosts::start_cluster(kind, 3, 4);
+    kill_and_rejoin(Hosts::start_cluster(kind, 3, 4));
+}
+
+/// The seeds have their default tolerance and lease, which both exceed [`DEATH_TIME_MAX`].
+pub(crate) fn killed_plain_peer_waits_for_no_tolerance_or_lease(kind: HostKind) {
+    let mut hosts = Hosts::create_with(kind, 3, 4, &[], &["--messages", "0"]);
+    hosts.start_all();
+    kill_and_rejoin(hosts);
+}
+
+fn kill_and_rejoin(mut hosts: Hosts) {
     let victim = hosts.peers()[1];
     let mark = hosts.mark();
     let dead = hosts.address(victim);

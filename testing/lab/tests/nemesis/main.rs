@@ -105,8 +105,8 @@ impl Trial {
     fn new(seeds: usize) -> Self {
         let kind = HostKind::Namespaces { program: common::program() };
         let peer_args = ["--messages", "0"].map(str::to_owned).into();
-        // The operator's commands come from a host that is not a seed.
-        let seed_args = ["--changes-from", "anywhere"].map(str::to_owned).into();
+        // The operator's commands come from a host that is not a seed. A pause tolerance would hide a false death.
+        let seed_args = ["--changes-from", "anywhere", "--pause-tolerance", "0s"].map(str::to_owned).into();
         // The extra peer is never started. The clients use its host.
         let plan = HostLayout { seeds, peers: PEERS + 1, seed_args, peer_args };
         let mut lab = Lab::new(kind, &plan).expect("the hosts are created");

@@ -34,7 +34,6 @@ pub(crate) struct Holding {
     pub(crate) shard: u32,
     pub(crate) token: u64,
     pub(crate) member: MemberId,
-    pub(crate) needs_lease: bool,
     pub(crate) is_requested: bool,
     /// If the shard is lost, the latest end of a lease that the application could read before.
     pub(crate) lost_with: Option<Instant>,
@@ -68,11 +67,10 @@ impl Candidacies {
         let held = self.holdings.values_mut().filter(|it| it.id == id && it.lost_with.is_none());
         match *event {
             CandidacyEvent::Joined => candidacy.has_joined = true,
-            CandidacyEvent::Granted { member, needs_lease, ref shards } => {
+            CandidacyEvent::Granted { member, ref shards } => {
                 for &(shard, token) in shards {
                     let (group, is_requested, lost_with) = (candidacy.group.clone(), false, None);
-                    let holding =
-                        Holding { id, group, shard, token, member, needs_lease, is_requested, lost_with };
+                    let holding = Holding { id, group, shard, token, member, is_requested, lost_with };
                     self.holdings.insert((id, shard, token), holding);
                 }
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 142] = [
+pub const MARKS: [&str; 141] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -93,7 +93,6 @@ pub const MARKS: [&str; 142] = [
     "outdated_seeds_upgraded",
     // elections among members
     "campaigns_led",
-    "campaigns_led_with_lease",
     "campaigns_lost_resigned",
     "campaigns_lost_left",
     "campaigns_lost_removed",
@@ -105,7 +104,6 @@ pub const MARKS: [&str; 142] = [
     "campaigns_ended",
     // shard groups
     "shards_granted",
-    "shards_granted_with_lease",
     "shards_requested",
     "shards_dropped",
     "work_failed",
@@ -138,10 +136,11 @@ pub const MARKS: [&str; 142] = [
     "recoveries_without_latest_lease",
     "recoveries_of_a_successor",
     "recoveries_by_second_survivor",
-    "leases_enabled",
+    "leases_requested",
+    "leases_set",
     "leases_raised",
     "leases_lowered",
-    "leases_disabled",
+    "leases_unset",
     // proved exits
     "deaths_proved",
     "replacements_proved",

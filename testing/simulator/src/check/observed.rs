@@ -97,8 +97,10 @@ pub enum Observed<'a> {
     EntriesLost { entries: u64 },
     /// A recovery has ended. The ground truth has the registry of the successor cluster.
     Recovered,
-    /// A seed starts with this `--lease`. Zero disables leases.
-    LeaseConfigured { lease: Duration },
+    /// A seed starts with this `--lease`. It is zero without that option.
+    LeaseConfigured { lease: Duration, has_default_tolerance: bool },
+    /// An injected bug makes the applications act without checking their leases.
+    LeasesIgnored,
     /// Some outgoing connections of a peer are cut, until the network is healed.
     OutgoingCut { peer: Address },
     /// A seed has seen a peer's side close a session.
@@ -189,8 +191,6 @@ pub enum Observed<'a> {
     CandidacyChanged { id: CandidacyId, event: &'a CandidacyEvent },
     /// An application stops working on these shards, each named with its token, and releases them.
     ShardsReleased { id: CandidacyId, shards: &'a [(u32, u64)] },
-    /// An application reports the lease of a shard as expired.
-    LeaseFoundExpired,
     /// The application of a peer starts or stops watching a shard group.
     Watching { peer: Address, group: &'a str, is_watching: bool },
     /// An application sees a new state of a group that it watches.

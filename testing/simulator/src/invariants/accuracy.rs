@@ -6,7 +6,7 @@
 //!
 //! This also holds behind a slow link, with the documented exception: a member whose connections break may be removed in
 //! the seconds that the seeds need to measure a new delay. The exception does not apply to a member with a pause
-//! tolerance, unless a seed has run with leases.
+//! tolerance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,7 +48,6 @@ pub(super) struct Accuracy {
     sites: Vec<Site>,
     /// Since when each member has had a pause tolerance.
     tolerant_since: BTreeMap<MemberId, Instant>,
-    ran_with_leases: bool,
 }
 
 impl Accuracy {
@@ -91,7 +90,7 @@ impl Invariant for Accuracy {
                     let mut reached = truth.reached_by(member.id.address, member.life, now, window);
                     let is_tolerant =
                         self.tolerant_since.get(&member.id).is_some_and(|at| now.since(*at) >= window);
-                    if record.cause.is_break() && (self.ran_with_leases || !is_tolerant) {
+                    if record.cause.is_break() && !is_tolerant {
                         let seeds = truth.registry().seeds();
                         reached.retain(|seed| {
                             !seeds.get(seed).is_some_and(|it| self.is_unmeasured(now, member.id, &it.address))
@@ -135,10 +134,6 @@ impl Invariant for Accuracy {
             Observed::SeedsRestored { .. } | Observed::EntriesLost { .. } => {
                 self.discarded = self.wrong.keys().copied().collect();
                 self.tolerant_since.clear();
-                Ok(())
-            }
-            Observed::LeaseConfigured { lease } => {
-                self.ran_with_leases |= !lease.is_zero();
                 Ok(())
             }
             Observed::SiteAdded { hosts, round_trip } => {

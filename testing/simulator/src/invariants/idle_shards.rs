@@ -18,11 +18,11 @@ use crate::check::observed::Observed;
 use crate::check::processes::Processes;
 use crate::check::truth::Truth;
 
-/// The bound without leases and tolerances. It covers the removal of an owner that no neighbour reports.
+/// The bound before leases and tolerances are added. It covers the removal of an owner that no neighbour reports.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(25);
 
-/// The leases that a cut-off owner can block: its own, and three more until the seeds end its candidacies.
-const LEASES: u32 = 4;
+/// The leases that a cut-off owner can block: its own, and one more if a seed restarts or has served no member.
+const LEASES: u32 = 2;
 
 /// The longest pause of a single shard.
 const SHARD_PAUSE_MAX: Duration = Duration::from_secs(61);
@@ -47,7 +47,7 @@ impl Invariant for IdleShards {
         "idle_shards"
     }
 
-    fn observe(&mut self, now: Instant, observed: &Observed<'_>, _: &Truth) -> Result<(), String> {
+    fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match *observed {
             Observed::ShardsReleased { id, shards } => {
                 let released =
@@ -60,9 +60,9 @@ impl Invariant for IdleShards {
             }
             Observed::Advertising { peer, .. } => drop(self.draining.remove(&peer)),
             Observed::Started { host } => drop(self.draining.remove(&host.address())),
-            Observed::LeaseConfigured { lease } => {
-                // No member may hold shards while the seeds disagree about leases.
-                self.lease = self.lease.max(lease);
+            Observed::LeaseConfigured { lease, .. } => {
+                // A seed that starts waits for the grants that it has forgotten.
+                self.lease = self.lease.max(truth.registry().longest_lease(lease));
                 self.idle_since.clear();
             }
             _ => {}

@@ -1,11 +1,11 @@
-//! With leases, `is_leader()` is never true for two campaigns of one election at the same instant of true time.
+//! `is_leader()` is never true for two campaigns of one election at the same instant of true time.
 //!
 //! The check follows `CampaignHandle::state`: a campaign leads from the core's report until it is lost, the application
 //! resigns, or the lease ends on the peer's own clock. That also holds while the process is paused. Only a report or a
 //! renewed lease can make `is_leader()` true, so it is enough to check at those instants.
 //!
 //! A leadership that a restore of all seeds has discarded does not count, because the seeds know nothing of it. One that
-//! a recovery has lost does count. If a seed has run without `--lease`, only leaderships that need a lease count.
+//! a recovery has lost does count.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +22,7 @@ pub(super) struct LeadersExclusive {
     campaigns: OpenCampaigns,
     /// The true time at which each member's own clock shows the end of its lease.
     active_until: BTreeMap<MemberId, Instant>,
-    /// Whether a seed has run without `--lease`.
-    ran_without_leases: bool,
+    ignores_leases: bool,
     /// Whether all seeds were restored in this run.
     is_restored: bool,
 }
@@ -31,10 +30,9 @@ pub(super) struct LeadersExclusive {
 impl LeadersExclusive {
     /// Returns the member and the token of a campaign if its `is_leader()` is true at `now`.
     fn leadership(&self, campaign: &OpenCampaign, now: Instant) -> Option<(MemberId, u64)> {
-        let CampaignState::Leading { member, token, needs_lease } = campaign.state else { return None };
+        let CampaignState::Leading { member, token } = campaign.state else { return None };
         let has_lease = self.active_until.get(&member).is_some_and(|until| now < *until);
-        let counts = if needs_lease { has_lease } else { !self.ran_without_leases };
-        (!campaign.has_resigned && counts).then_some((member, token))
+        (!campaign.has_resigned && (has_lease || self.ignores_leases)).then_some((member, token))
     }
 
     fn check(&self, now: Instant, truth: &Truth) -> Result<(), String> {
@@ -64,8 +62,8 @@ impl Invariant for LeadersExclusive {
                 self.active_until.insert(member, until).is_none_or(|before| before <= now)
             }
             Observed::CampaignChanged { state, .. } => matches!(state, CampaignState::Leading { .. }),
-            Observed::LeaseConfigured { lease } => {
-                self.ran_without_leases |= lease.is_zero();
+            Observed::LeasesIgnored => {
+                self.ignores_leases = true;
                 false
             }
             Observed::SeedsRestored { .. } => {

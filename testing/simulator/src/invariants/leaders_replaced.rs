@@ -1,4 +1,4 @@
-//! With leases and cluster version 5, a candidate that cannot open connections blocks no election, although it answers
+//! A candidate that cannot open connections blocks no election, although it answers
 //! probes. While it stays cut off, every election with another candidate gets a leader that holds a lease.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,8 +18,6 @@ pub(super) struct LeadersReplaced {
     cut: BTreeMap<Address, Instant>,
     /// The end of each member's lease, and when the member reported it.
     leases: BTreeMap<MemberId, (Instant, Instant)>,
-    /// Whether the seed that started last has `--lease`. In the end, all seeds have the same.
-    has_leases: bool,
 }
 
 impl LeadersReplaced {
@@ -42,16 +40,12 @@ impl Invariant for LeadersReplaced {
             Observed::OutgoingCut { peer } => drop(self.cut.insert(peer, now)),
             Observed::Healed => self.cut.clear(),
             Observed::Active { member, until } => drop(self.leases.insert(member, (until, now))),
-            Observed::LeaseConfigured { lease } => self.has_leases = !lease.is_zero(),
             _ => {}
         }
         Ok(())
     }
 
     fn find_blocked(&self, now: Instant, truth: &Truth) -> Option<String> {
-        if !self.has_leases {
-            return None;
-        }
         let led: BTreeSet<&String> =
             self.campaigns.iter().filter(|it| self.leads(it, now)).map(|it| &it.election).collect();
         let is_reachable = |it: &&OpenCampaign| !it.has_resigned && !self.cut.contains_key(&it.peer);

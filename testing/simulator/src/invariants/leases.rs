@@ -2,7 +2,7 @@
 //! because a firewall or a proxy can forge it. Only a member's own departure or its proved exit ends its lease early. A
 //! revocation waits even after a proved exit.
 //!
-//! After healing every member holds a lease again. Otherwise seeds that grant nothing would pass.
+//! After healing every member that wants a lease holds one. Otherwise seeds that grant nothing would pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +25,7 @@ pub(super) struct Leases {
     removed: BTreeSet<MemberId>,
     /// Whether the entry that is being committed is a revocation. Its change looks like a departure.
     is_revocation: bool,
+    is_restored: bool,
     /// The runs whose exit is proved. After a restore, another run can have the same member ID.
     exited_runs: BTreeSet<(MemberId, RunId)>,
     /// The members with such a run, before the entry that is being committed.
@@ -50,6 +51,9 @@ impl Invariant for Leases {
 
     fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match observed {
+            // Older copies of all directories may not know that a member has become a holder.
+            Observed::Active { member, .. }
+                if self.is_restored && truth.registry().lease_limit(*member).is_none() => {}
             Observed::Active { member, until } => {
                 self.active.insert(*member, *until);
                 if *until > now && self.removed.contains(member) {
@@ -79,6 +83,10 @@ impl Invariant for Leases {
             }
             Observed::SeedsRestored { .. } | Observed::EntriesLost { .. } => {
                 self.removed.retain(|member| truth.removal_of(*member).is_some());
+                if matches!(observed, Observed::SeedsRestored { .. }) {
+                    self.is_restored = true;
+                    self.active.retain(|member, _| truth.registry().lease_limit(*member).is_some());
+                }
             }
             _ => {}
         }

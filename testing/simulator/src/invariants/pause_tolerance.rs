@@ -1,12 +1,13 @@
 //! Silence alone removes a member with a pause tolerance only after it has been marked for that long.
 //!
-//! The rule does not apply to a ballot that began before the tolerance was committed, or once a seed has run with
-//! leases.
+//! The rule does not apply to a ballot that began before the tolerance was committed. A member that has
+//! stated none has the default of the seeds, which is at least that of the shortest lease in the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::base::limits::ABSENCE_GRACE;
+use coterie_common::base::limits::{ABSENCE_GRACE, LEASE_DEFAULT};
+use coterie_common::detection::lease::covered_pause;
 use coterie_common::wire::message::Cause;
 use coterie_common::{Address, Epoch, Finding, Instant, MemberId};
 use coterie_seed::core::entry::{Applied, Body, DeathRecord};
@@ -20,13 +21,18 @@ const FASTEST_CLOCK: f64 = 0.97;
 
 #[derive(Default)]
 pub(super) struct PauseTolerance {
-    ran_with_leases: bool,
+    /// The least default tolerance of a seed, if the seeds have one.
+    default: Option<Duration>,
     /// When each member's last mark was committed.
     marked_at: BTreeMap<MemberId, Instant>,
     /// When each mark was first committed. A recovery can commit an entry again.
     first_committed: BTreeMap<(MemberId, Epoch), Instant>,
     /// The members whose tolerance was committed before their last ballot.
     protected: BTreeSet<MemberId>,
+    /// The members whose exit a witness has proved.
+    exited: BTreeSet<MemberId>,
+    /// Whether the cluster has run at version 8, where only seeds with `--lease` have a default.
+    began_at_old_version: bool,
     /// When a seed last saw the host of each peer close a session.
     hung_up_at: BTreeMap<Address, Instant>,
 }
@@ -40,7 +46,7 @@ impl PauseTolerance {
             || (*cause == Cause::Absent && has_hung_up)
             || votes.iter().all(|vote| vote.finding != Finding::Silent);
         let marked_for = self.marked_at.get(dead).map_or(Duration::ZERO, |at| now.since(*at));
-        if looks_crashed || marked_for >= tolerance.mul_f64(FASTEST_CLOCK) || !self.protected.contains(dead) {
+        if looks_crashed || marked_for >= tolerance.mul_f64(FASTEST_CLOCK) || self.exited.contains(dead) {
             return Ok(());
         }
         Err(format!(
@@ -56,8 +62,14 @@ impl Invariant for PauseTolerance {
 
     fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         let tolerances = truth.registry().records().tolerances().current();
+        self.began_at_old_version |=
+            truth.registry().cluster().is_some() && !truth.registry().names_holders();
         match observed {
-            Observed::LeaseConfigured { lease } => self.ran_with_leases |= !lease.is_zero(),
+            Observed::ExitProved { member, .. } => drop(self.exited.insert(*member)),
+            Observed::LeaseConfigured { lease, has_default_tolerance: true } => {
+                let tolerance = covered_pause(if lease.is_zero() { LEASE_DEFAULT } else { *lease });
+                self.default = Some(self.default.map_or(tolerance, |least| least.min(tolerance)));
+            }
             Observed::SessionHungUp { peer } => drop(self.hung_up_at.insert(*peer, now)),
             Observed::Ballot { dead } if tolerances.contains_key(dead) => drop(self.protected.insert(*dead)),
             Observed::Committed { index, outcome: Some(outcome) } => {
@@ -72,10 +84,14 @@ impl Invariant for PauseTolerance {
                 self.marked_at.values_mut().for_each(|at| *at = Instant::START);
                 self.protected.clear();
             }
-            Observed::Proposed { entry } if !self.ran_with_leases => {
+            Observed::Proposed { entry } => {
                 let Body::Deaths(deaths) = &entry.body else { return Ok(()) };
                 for death in deaths {
-                    tolerances.get(&death.dead).map_or(Ok(()), |time| self.check(now, death, *time))?;
+                    let tolerance = match tolerances.get(&death.dead) {
+                        Some(stated) => self.protected.contains(&death.dead).then_some(*stated),
+                        None => self.default.filter(|_| !self.began_at_old_version),
+                    };
+                    tolerance.map_or(Ok(()), |time| self.check(now, death, time))?;
                 }
             }
             _ => {}

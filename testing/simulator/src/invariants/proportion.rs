@@ -6,8 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::wire::message::SeedId;
-use coterie_common::{Address, Instant, MemberId};
+use coterie_common::{Address, Instant};
 
 use super::knob_slack;
 use crate::check::invariant::Invariant;
@@ -36,41 +35,14 @@ const REGISTRATIONS_PER_SECOND_MAX: u64 = 8;
 /// absence, and retries after a change of leader or stale evidence.
 const BALLOTS_PER_SECOND_MAX: u64 = 8;
 
-/// The leader repeats a ballot this many times while a dead member's lease runs out. The limit above covers one such
-/// wait, so this is added for each further member that dies at the same address.
-const BALLOTS_PER_LEASE: u64 = 8;
-
-/// The leader's shortest pause between two ballots that wait for a lease.
-const LEASE_PAUSE_MIN: Duration = Duration::from_millis(25);
-
 /// The registrations and ballots per address within the current second.
 #[derive(Default)]
 struct Second {
     began: Instant,
     registrations: BTreeMap<Address, u64>,
     ballots: BTreeMap<Address, u64>,
-    /// The members that the ballots were about.
-    subjects: BTreeSet<MemberId>,
     /// The highest addition to the limit on ballots that has applied in this second.
     more_ballots: u64,
-}
-
-/// A seed withholds its votes for one lease after its start and after a change of voters. The leader then repeats its
-/// ballots beyond the member's own lease.
-#[derive(Default)]
-struct RestartedWait {
-    since: Instant,
-    voter_sets: Vec<BTreeSet<SeedId>>,
-    last_ballots: BTreeMap<MemberId, Instant>,
-}
-
-impl RestartedWait {
-    /// Records a ballot. Returns whether it repeats one during the wait, and after the leader's full pause.
-    fn record_ballot(&mut self, now: Instant, dead: MemberId, lease: Duration) -> bool {
-        let pause = LEASE_PAUSE_MIN.max(lease / BALLOTS_PER_LEASE as u32);
-        let last = self.last_ballots.insert(dead, now);
-        now.since(self.since) < lease && last.is_some_and(|at| now.since(at) >= pause)
-    }
 }
 
 /// The start time and link count of each active cut. The two ends suspect each other repeatedly, with exponential
@@ -90,7 +62,6 @@ impl Cuts {
 #[derive(Default)]
 pub(super) struct Proportion {
     second: Second,
-    wait: RestartedWait,
     /// Peers that were ever started.
     population: BTreeSet<Host>,
     last: Instant,
@@ -103,13 +74,7 @@ pub(super) struct Proportion {
 
 impl Second {
     /// Checks the per-second limits. `more_ballots` is added to that of the ballots.
-    fn observe(
-        &mut self,
-        now: Instant,
-        observed: &Observed<'_>,
-        more_ballots: u64,
-        has_leases: bool,
-    ) -> Result<(), String> {
+    fn observe(&mut self, now: Instant, observed: &Observed<'_>, more_ballots: u64) -> Result<(), String> {
         if now.since(self.began) >= Duration::from_secs(1) {
             *self = Second { began: now, ..Second::default() };
         }
@@ -119,15 +84,7 @@ impl Second {
                 (*peer, "registrations", &mut self.registrations, REGISTRATIONS_PER_SECOND_MAX)
             }
             Observed::Ballot { dead } => {
-                self.subjects.insert(*dead);
-                let others = self.subjects.iter().filter(|id| id.address == dead.address && *id != dead);
-                let for_leases = if has_leases { others.count() as u64 * BALLOTS_PER_LEASE } else { 0 };
-                (
-                    dead.address,
-                    "ballots",
-                    &mut self.ballots,
-                    BALLOTS_PER_SECOND_MAX + self.more_ballots + for_leases,
-                )
+                (dead.address, "ballots", &mut self.ballots, BALLOTS_PER_SECOND_MAX + self.more_ballots)
             }
             _ => return Ok(()),
         };
@@ -158,13 +115,8 @@ impl Invariant for Proportion {
         "proportion"
     }
 
-    fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
-        if self.wait.voter_sets != truth.registry().voter_sets() {
-            self.wait.voter_sets = truth.registry().voter_sets().to_vec();
-            self.wait.since = now;
-        }
+    fn observe(&mut self, now: Instant, observed: &Observed<'_>, _: &Truth) -> Result<(), String> {
         match observed {
-            Observed::Started { host: Host::Seed(_) } => self.wait.since = now,
             Observed::Started { host: host @ Host::Peer(_) } => drop(self.population.insert(*host)),
             Observed::HostsAffected { hosts } => self.budget += *hosts as f64,
             Observed::LinksCut { links } => self.cuts.0.push((now, *links)),
@@ -177,17 +129,11 @@ impl Invariant for Proportion {
                 self.costs[0] += 1;
                 self.costs[1] += *connections as u64;
             }
-            Observed::Ballot { dead } => {
-                self.costs[2] += 1;
-                if self.wait.record_ballot(now, *dead, truth.registry().lease()) {
-                    self.second.subjects.insert(*dead);
-                    return Ok(());
-                }
-            }
+            Observed::Ballot { .. } => self.costs[2] += 1,
             Observed::SuspicionFrameSent => self.costs[3] += 1,
             _ => {}
         }
-        self.second.observe(now, observed, self.population.len() as u64, !truth.registry().lease().is_zero())
+        self.second.observe(now, observed, self.population.len() as u64)
     }
 
     fn check_state(&mut self, now: Instant, _processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
@@ -205,40 +151,5 @@ impl Invariant for Proportion {
             }
             None => Ok(()),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use coterie_common::Incarnation;
-
-    use super::*;
-
-    /// Counts `count` ballots about one incarnation at a fixed address, all at one instant.
-    fn ballots(second: &mut Second, incarnation: u64, count: u64, has_leases: bool) -> Result<(), String> {
-        let dead = MemberId { address: Host::Peer(0).address(), incarnation: Incarnation(incarnation) };
-        (0..count).try_for_each(|_| second.observe(Instant::START, &Observed::Ballot { dead }, 0, has_leases))
-    }
-
-    #[test]
-    fn each_dead_member_at_an_address_may_wait_for_its_lease() {
-        for has_leases in [true, false] {
-            let mut second = Second::default();
-            assert_eq!(ballots(&mut second, 1, BALLOTS_PER_SECOND_MAX, has_leases), Ok(()));
-            assert_eq!(ballots(&mut second, 2, BALLOTS_PER_LEASE, has_leases).is_ok(), has_leases);
-            assert!(ballots(&mut second, 2, 1, has_leases).is_err());
-        }
-    }
-
-    #[test]
-    fn restarted_wait_covers_only_paced_repeats_within_one_lease() {
-        let dead = MemberId { address: Host::Peer(0).address(), incarnation: Incarnation(1) };
-        let covered = |lease_ms| {
-            let (mut wait, lease) = (RestartedWait::default(), Duration::from_millis(lease_ms));
-            [100, 150, 199, 350, 400]
-                .map(|ms| wait.record_ballot(Instant::START + Duration::from_millis(ms), dead, lease))
-        };
-        assert_eq!(covered(400), [false, true, false, true, false]);
-        assert_eq!(covered(0), [false; 5]);
     }
 }

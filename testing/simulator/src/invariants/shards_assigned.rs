@@ -1,7 +1,7 @@
 //! After healing, the log has exactly the live candidacies, and every withdrawal is confirmed. Each shard of a group
 //! with a candidate has an owner that works on it, and the candidates' counts differ by at most one.
 //!
-//! With leases, a candidate that cannot open connections blocks no shard, although it answers probes.
+//! A candidate that cannot open connections blocks no shard, although it answers probes.
 //!
 //! Only an older cluster, another number of shards or a token rejects a candidacy, because the applications stay within
 //! the cluster's limits. `scopes` checks the refusals by a token. A candidacy that was accepted before is not rejected,
@@ -36,8 +36,6 @@ pub(super) struct ShardsAssigned {
     cut: BTreeMap<Address, Instant>,
     /// When each member last got a lease.
     renewed: BTreeMap<MemberId, Instant>,
-    /// Whether the seed that started last has `--lease`. In the end, all seeds have the same.
-    has_leases: bool,
     /// The record in the entry that is being committed.
     committing: Option<RecordUpdate>,
     /// When the seeds last refused a candidacy of a peer in a group. Older refusals than `RETRY_TIME_MAX` are dropped.
@@ -140,16 +138,12 @@ impl Invariant for ShardsAssigned {
             Observed::OutgoingCut { peer } => drop(self.cut.insert(peer, now)),
             Observed::Healed => self.cut.clear(),
             Observed::Active { member, until } if now < until => drop(self.renewed.insert(member, now)),
-            Observed::LeaseConfigured { lease } => self.has_leases = !lease.is_zero(),
             _ => {}
         }
         Ok(())
     }
 
     fn find_blocked(&self, now: Instant, truth: &Truth) -> Option<String> {
-        if !self.has_leases {
-            return None;
-        }
         let is_reachable = |it: &&OpenCandidacy| {
             let is_retrying = self.refused.contains_key(&(it.group.clone(), it.peer));
             self.wants_shards(it) && !self.cut.contains_key(&it.peer) && !is_retrying

@@ -1,4 +1,4 @@
-//! With leases, no two applications may act on one shard at the same instant of true time.
+//! No two applications may act on one shard at the same instant of true time.
 //!
 //! An application may act from the grant until it releases the shard, but only before the latest end of a lease that it
 //! could read while it held the shard. That also holds after a loss, and while the process is paused. Only a grant or a
@@ -6,7 +6,7 @@
 //! an application counts until that lease ends or a witness has proved the exit.
 //!
 //! A grant that a restore of all seeds has discarded does not count, because the seeds know nothing of it. One that a
-//! recovery has lost does count. If a seed has run without `--lease`, only grants that need a lease count.
+//! recovery has lost does count.
 
 use std::collections::BTreeMap;
 
@@ -21,19 +21,15 @@ use crate::check::truth::Truth;
 #[derive(Default)]
 pub(super) struct ShardsExclusive {
     candidacies: Candidacies,
-    /// Whether a seed has run without `--lease`.
-    ran_without_leases: bool,
+    ignores_leases: bool,
     /// Whether all seeds were restored in this run.
     is_restored: bool,
 }
 
 impl ShardsExclusive {
     fn may_act(&self, holding: &Holding, now: Instant) -> bool {
-        if holding.needs_lease {
-            now < holding.lost_with.unwrap_or_else(|| self.candidacies.deadline_of(holding.member))
-        } else {
-            holding.lost_with.is_none() && !self.ran_without_leases
-        }
+        now < holding.lost_with.unwrap_or_else(|| self.candidacies.deadline_of(holding.member))
+            || self.ignores_leases && holding.lost_with.is_none()
     }
 
     fn check(&self, now: Instant, truth: &Truth) -> Result<(), String> {
@@ -64,8 +60,8 @@ impl Invariant for ShardsExclusive {
                 self.candidacies.forget_stopped(member);
                 false
             }
-            Observed::LeaseConfigured { lease } => {
-                self.ran_without_leases |= lease.is_zero();
+            Observed::LeasesIgnored => {
+                self.ignores_leases = true;
                 false
             }
             Observed::SeedsRestored { .. } => {

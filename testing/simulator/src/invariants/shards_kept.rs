@@ -1,4 +1,4 @@
-//! An owner keeps its shard until it releases or loses it, with or without leases. The log takes a shard from a working
+//! An owner keeps its shard until it releases or loses it. The log takes a shard from a working
 //! application only when it removes the member without a leave, or finds it without a lease. Every loss has a cause.
 
 use coterie_common::{Ending, Instant, MemberId};
@@ -22,8 +22,6 @@ pub(super) struct ShardsKept {
     is_revocation: bool,
     /// Whether the seeds were restored or recovered in this run.
     has_other_history: bool,
-    /// Whether a seed has run with `--lease`, or an application has reported an expired lease.
-    has_leases: bool,
 }
 
 fn is_logged(holding: &Holding, groups: &LoggedGroups) -> bool {
@@ -51,8 +49,7 @@ impl ShardsKept {
             return Ok(());
         };
         let has_cause = match reason {
-            LossReason::Left => true,
-            LossReason::LeaseLapsed => self.has_leases,
+            LossReason::Left | LossReason::LeaseLapsed => true,
             LossReason::ClusterChanged => self.has_other_history,
             LossReason::Removed => {
                 let mut own = self.candidacies.held().filter(|it| it.member == *member);
@@ -88,8 +85,6 @@ impl Invariant for ShardsKept {
                 self.check_loss(id, *reason, truth)?;
             }
             Observed::SeedsRestored { .. } | Observed::Recovered => self.has_other_history = true,
-            Observed::LeaseConfigured { lease } => self.has_leases |= !lease.is_zero(),
-            Observed::LeaseFoundExpired => self.has_leases = true,
             _ => {}
         }
         self.candidacies.observe(observed);

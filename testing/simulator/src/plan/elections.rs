@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use coterie_common::base::limits::LEASES_UNTIL_LAPSE;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -14,7 +13,7 @@ use super::fault::{Fault, SPARE_SEEDS};
 use super::swarm::Swarm;
 use crate::model::host::Host;
 
-/// The share of plans with elections, among those with leases and among the others.
+/// The share of plans with elections, among those with `--lease` and among the others.
 const HAS_ELECTIONS: (f64, f64) = (0.7, 0.35);
 
 /// The share of plans in which a candidate's outgoing connections are cut, among those with elections.
@@ -27,7 +26,9 @@ pub(super) const CANDIDATES_MAX: usize = 5;
 pub(super) fn generate(plan: &Plan) -> Vec<(u64, Fault)> {
     let swarm = &plan.swarm;
     let rng = &mut ChaCha8Rng::seed_from_u64(plan.rng_seed.rotate_left(32) ^ 7);
-    if !rng.random_bool(if plan.has_leases() { HAS_ELECTIONS.0 } else { HAS_ELECTIONS.1 }) {
+    if !plan.grants_leases()
+        || !rng.random_bool(if plan.has_leases() { HAS_ELECTIONS.0 } else { HAS_ELECTIONS.1 })
+    {
         return Vec::new();
     }
     let until = swarm.chaos.as_millis() as u64;
@@ -96,10 +97,7 @@ pub(super) fn outgoing_cut(rng: &mut ChaCha8Rng, swarm: &Swarm, peer: usize) -> 
     let mut faults = vec![(at, Fault::CutOutgoing(peer, targets))];
     if rng.random_bool(0.5) {
         let lease = swarm.lease.as_millis() as u64;
-        faults.push((
-            at + u64::from(LEASES_UNTIL_LAPSE) * lease + rng.random_range(0..lease + 1_000),
-            Fault::Heal,
-        ));
+        faults.push((at + lease * 3 / 4 + rng.random_range(0..lease + 1_000), Fault::Heal));
     }
     faults
 }

@@ -171,6 +171,8 @@ pub enum Fault {
     /// A peer's application reports the lease of a shard as expired, before the peer's own clock shows that. Does nothing
     /// in a plan without leases.
     ExpireShardLease(usize),
+    /// A peer's application asks for a lease, as its first `is_active` does.
+    RequestLease(usize),
     /// A peer's application watches the owners of the group with this number, also after a restart.
     WatchGroup(usize, usize),
     /// A peer's application stops watching the group with this number.
@@ -217,6 +219,7 @@ impl Fault {
             | Fault::FailWorkers(peer, _)
             | Fault::TakeSharedName(peer)
             | Fault::RepeatReleases(peer)
+            | Fault::RequestLease(peer)
             | Fault::ExpireShardLease(peer)
             | Fault::WatchGroup(peer, _)
             | Fault::UnwatchGroup(peer, _) => {
@@ -263,6 +266,7 @@ impl Fault {
                 | Fault::FailWorkers(..)
                 | Fault::TakeSharedName(_)
                 | Fault::RepeatReleases(_)
+                | Fault::RequestLease(_)
                 | Fault::ExpireShardLease(_)
                 | Fault::WatchGroup(..)
                 | Fault::UnwatchGroup(..)

@@ -197,8 +197,12 @@ pub enum InjectedBug {
     RenewalsDropped,
     /// Seeds vote for the death of a member without waiting for its pause tolerance.
     VotesIgnoreTolerance,
-    /// The leader repeats a ballot every 25 ms while voters wait for a lease that it does not know.
-    NoLeaseBackoff,
+    /// A withheld vote does not say when the grant ends, so the leader keeps repeating the ballot.
+    VotesOmitGrantEnd,
+    /// Seeds grant a lease before the log names the member as a holder.
+    GrantsPrecedeRecord,
+    /// Seeds grant their own length to a holder whose record has a shorter one.
+    GrantsExceedRecord,
     /// A witness reports the exit of a process that is only paused or cut off.
     LiveProcessReported,
 }
@@ -229,7 +233,6 @@ impl InjectedBug {
             InjectedBug::RestartsIgnoreLeases => &[("FORGOTTEN_FOR", 0.0)],
             InjectedBug::PausesIgnoreVacancy => &[("VACANT_WORK_PACE", 1e3)],
             InjectedBug::VotesIgnoreTolerance => &[("TOLERATED_PERCENT", 0.0)],
-            InjectedBug::NoLeaseBackoff => &[("LEASE_PAUSE_MIN", 1.0), ("LEASE_PAUSE_MAX", 0.025)],
             InjectedBug::NoIsolationDetection => &[("SILENT_LINKS_MIN", 1e6)],
             InjectedBug::ChecksAreNotSpread => &[("READS_PER_SECOND", 1e3), ("LISTED_PER_SECOND", 1e3)],
             InjectedBug::SummariesOmitHead => &[SMALL_CACHE],
@@ -344,7 +347,9 @@ impl InjectedBug {
 
     /// The bugs that each omit one lease rule. The scenarios in `testing/simulator/tests/long/leases.rs` and
     /// `testing/simulator/tests/leases.rs` detect them.
-    pub const LEASE_RULES: [InjectedBug; 9] = [
+    pub const LEASE_RULES: [InjectedBug; 11] = [
+        InjectedBug::GrantsPrecedeRecord,
+        InjectedBug::GrantsExceedRecord,
         InjectedBug::VotesIgnoreLeases,
         InjectedBug::GrantsIgnoreVotes,
         InjectedBug::RestartsIgnoreLeases,
@@ -358,7 +363,7 @@ impl InjectedBug {
 
     /// The bugs that make ballots too frequent while they wait for a lease. A scenario in
     /// `testing/simulator/tests/leases.rs` detects them.
-    pub const LEASE_WAIT_RULES: [InjectedBug; 1] = [InjectedBug::NoLeaseBackoff];
+    pub const LEASE_WAIT_RULES: [InjectedBug; 1] = [InjectedBug::VotesOmitGrantEnd];
 
     /// The bugs that each omit one part of the history check. The scenarios in `testing/simulator/tests/restores.rs`
     /// and `testing/simulator/tests/long/history_load.rs` detect them.

@@ -27,7 +27,11 @@ pub(super) fn generate(plan: &Plan) -> Vec<(u64, Fault)> {
     let mut faults = Vec::new();
     for _ in 0..rng.random_range(1..=3) {
         let mut at = rng.random_range(1_000..until);
-        let lease = if rng.random_bool(0.3) { 0 } else { rng.random_range(200..12_000) };
+        let lease = if rng.random_bool(0.3) && !swarm.may_be_at_old_version() {
+            0
+        } else {
+            rng.random_range(200..12_000)
+        };
         let mut seeds: Vec<usize> = (0..swarm.seeds).collect();
         seeds.shuffle(rng);
         // One seed misses the change.

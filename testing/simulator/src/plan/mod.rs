@@ -7,6 +7,7 @@ pub mod exits;
 pub mod fault;
 pub mod fault_sequence;
 pub mod file;
+mod holders;
 pub mod injected_bug;
 pub mod knobs;
 mod leases;
@@ -103,6 +104,8 @@ impl Plan {
             plan.faults.extend(sites::generate(&plan));
             let crashes = exits::generate(&mut plan);
             plan.faults.extend(crashes);
+            let races = holders::generate(&mut plan);
+            plan.faults.extend(races);
             plan.faults.sort_by_key(|(at, _)| *at);
         }
         plan
@@ -112,6 +115,11 @@ impl Plan {
     pub fn has_leases(&self) -> bool {
         let enables = |(_, fault): &(u64, Fault)| matches!(fault, Fault::SetLease(lease) if !lease.is_zero());
         !self.swarm.lease.is_zero() || self.faults.iter().any(enables)
+    }
+
+    /// Returns whether the seeds grant leases at the end. At cluster version 8, they need `--lease` for that.
+    fn grants_leases(&self) -> bool {
+        self.has_leases() || !self.swarm.may_be_at_old_version()
     }
 
     /// Generates the options for an RNG seed, and the faults that concern processes, the network and versions.

@@ -35,7 +35,7 @@ pub(super) fn generate(plan: &Plan) -> Vec<(u64, Fault)> {
         matches!(fault, Fault::RestoreSeeds(_) | Fault::ForceNewCluster | Fault::RecoverFrom(_))
     };
     let is_favoured = plan.has_leases() || plan.faults.iter().any(changes_history);
-    if !rng.random_bool(if is_favoured { HAS_GROUPS.0 } else { HAS_GROUPS.1 }) {
+    if !plan.grants_leases() || !rng.random_bool(if is_favoured { HAS_GROUPS.0 } else { HAS_GROUPS.1 }) {
         return Vec::new();
     }
     let until = swarm.chaos.as_millis() as u64;

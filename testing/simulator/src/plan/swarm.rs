@@ -8,6 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use coterie_common::Version;
+use coterie_common::base::limits::LEASE_RANGE;
 use coterie_common::detection::presets::NetworkKind;
 use coterie_peer::core::OverlayKind;
 use rand::seq::IndexedRandom;
@@ -97,7 +98,7 @@ const SEEDS_WITHIN: Duration = Duration::from_millis(300);
 /// The default time until an operator upgrades a seed that is too old for its cluster.
 const OUTDATED_FOR: Duration = Duration::from_secs(2);
 
-/// The share of runs with leases.
+/// The share of runs whose seeds have `--lease`.
 const HAS_LEASES: f64 = 0.3;
 
 /// The kinds that are sampled after all other options, so that the plans that tests name by RNG seed do not change.
@@ -155,8 +156,14 @@ pub struct Swarm {
     pub cpu_model: Option<CpuModel>,
     /// Whether the cluster is secure. If so, one seed and one peer are Byzantine.
     pub is_secure: bool,
-    /// The lease duration. Zero disables leases.
+    /// The seeds' `--lease`, or zero if they lack that option. With it, the peers ask for a lease as they join.
     pub lease: Duration,
+    /// The peers that differ from that rule, each with its own `--lease`. One without it asks when it first needs a lease.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub own_leases: BTreeMap<usize, Option<Duration>>,
+    /// Whether the seeds keep their default pause tolerance. Otherwise it is zero, as in the demo.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_default_tolerance: bool,
     /// The highest version of each host that starts with an old program. The others support the latest version.
     pub old_programs: BTreeMap<Host, Version>,
     /// Whether the log begins below the oldest version, as that of an earlier release does. The first leader must raise it.
@@ -230,6 +237,8 @@ impl Swarm {
             cpu_model: None,
             is_secure: false,
             lease: Duration::ZERO,
+            own_leases: BTreeMap::new(),
+            has_default_tolerance: false,
             old_programs: BTreeMap::new(),
             has_outdated_log: false,
             outdated_for: OUTDATED_FOR,
@@ -249,7 +258,17 @@ impl Swarm {
         swarm
     }
 
-    /// Decides whether the run has leases, and their duration.
+    /// Returns the lease that a peer asks for as it joins.
+    pub fn lease_of(&self, peer: usize) -> Option<Duration> {
+        self.own_leases.get(&peer).copied().unwrap_or((!self.lease.is_zero()).then_some(*LEASE_RANGE.end()))
+    }
+
+    /// Returns whether the cluster may begin below the latest version.
+    pub(super) fn may_be_at_old_version(&self) -> bool {
+        self.has_outdated_log || self.old_programs.keys().any(|host| matches!(host, Host::Seed(_)))
+    }
+
+    /// Decides whether the seeds have `--lease`, and its value.
     pub(super) fn sample_lease(&mut self, rng: &mut impl Rng) {
         if rng.random_bool(HAS_LEASES) {
             self.lease = Duration::from_millis(rng.random_range(200..6_000));
@@ -287,6 +306,8 @@ impl Swarm {
             cpu_model: None,
             is_secure: false,
             lease: Duration::ZERO,
+            own_leases: BTreeMap::new(),
+            has_default_tolerance: false,
             old_programs: BTreeMap::new(),
             has_outdated_log: false,
             outdated_for: OUTDATED_FOR,

@@ -57,15 +57,21 @@ impl Simulation {
         self.step_peer(index, self.peers[index].start, Input::Resign(id));
     }
 
+    /// Lets the application of a running peer ask for a lease.
+    pub(super) fn request_lease(&mut self, index: usize) {
+        if self.peers[index].core.is_some() {
+            self.tally.marks.hit("leases_requested");
+            self.step_peer(index, self.peers[index].start, Input::RequestLease);
+        }
+    }
+
     /// Handles the new state of a campaign. Its task campaigns again after a loss or a rejection.
     pub(super) fn note_campaign(&mut self, index: usize, id: CampaignId, state: &CampaignState) {
         self.observe(&Observed::CampaignChanged { id, state });
         let marks = &mut self.tally.marks;
         let pause = match state {
             CampaignState::Waiting => return,
-            CampaignState::Leading { needs_lease, .. } => {
-                return marks.hit(if *needs_lease { "campaigns_led_with_lease" } else { "campaigns_led" });
-            }
+            CampaignState::Leading { .. } => return marks.hit("campaigns_led"),
             CampaignState::Lost(reason) => {
                 marks.hit(&format!("campaigns_lost_{reason}"));
                 (!matches!(reason, LossReason::Left | LossReason::Resigned)).then_some(AFTER_LOSS)

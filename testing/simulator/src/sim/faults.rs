@@ -84,6 +84,7 @@ impl Simulation {
             Fault::FailWorkers(peer, time) => self.fail_workers(*peer, *time),
             Fault::TakeSharedName(peer) => self.set_tag(*peer, "name", "worker".to_owned()),
             Fault::RepeatReleases(peer) => self.repeat_releases(*peer),
+            Fault::RequestLease(peer) => self.request_lease(*peer),
             Fault::ExpireShardLease(peer) => self.expire_shard_lease(*peer),
             Fault::WatchGroup(peer, group) => self.watch_group(*peer, *group),
             Fault::UnwatchGroup(peer, group) => self.unwatch_group(*peer, *group),

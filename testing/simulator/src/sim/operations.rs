@@ -251,7 +251,7 @@ impl Simulation {
         self.apply_fault(&Fault::KillAllSeeds);
         self.tally.marks.hit("seeds_restored");
         // A copy may lack the entry that raised the lease. The manual therefore has the operator wait for the longest one.
-        let longest = self.operator.longest_lease();
+        let longest = self.operator.longest_lease_option();
         let wait = if longest > self.plan.swarm.lease { longest } else { Duration::ZERO };
         self.operator.keep_seeds_down_until(self.now + wait);
         let downtime = downtime.max(wait);
@@ -319,8 +319,8 @@ impl Simulation {
     pub(super) fn set_lease(&mut self, lease: Duration) {
         let before = self.operator.lease();
         self.tally.marks.hit(match (before.is_zero(), lease.is_zero()) {
-            (_, true) => "leases_disabled",
-            (true, false) => "leases_enabled",
+            (_, true) => "leases_unset",
+            (true, false) => "leases_set",
             (false, false) if lease > before => "leases_raised",
             (false, false) => "leases_lowered",
         });

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coterie_common::base::knob::max_scaled;
+use coterie_common::base::limits::LEASE_DEFAULT;
 use coterie_common::wire::message::ClusterId;
 use coterie_common::{Instant, RunId};
 
@@ -48,6 +49,8 @@ pub(super) struct Operator {
     lease: Duration,
     /// The longest `--lease` so far.
     longest_lease: Duration,
+    /// Whether a seed may have run without `--lease`.
+    has_used_default: bool,
     /// No seed starts before this time, because a lease that the restored copies lack may still be held.
     seeds_down_until: Instant,
     /// The peers at whose address a member was revoked.
@@ -61,7 +64,13 @@ pub(super) struct Operator {
 impl Operator {
     /// Creates the operator of `seed_hosts` hosts, whose data directories have the IDs from 1 to `seed_hosts`.
     pub(super) fn new(seed_hosts: usize, lease: Duration) -> Self {
-        Operator { directory_ids: seed_hosts as u64, lease, longest_lease: lease, ..Operator::default() }
+        Operator {
+            directory_ids: seed_hosts as u64,
+            lease,
+            longest_lease: lease,
+            has_used_default: lease.is_zero(),
+            ..Operator::default()
+        }
     }
 
     pub(super) fn next_directory_id(&mut self) -> u64 {
@@ -130,6 +139,7 @@ impl Operator {
 
     pub(super) fn set_lease(&mut self, lease: Duration) {
         self.lease = lease;
+        self.has_used_default |= lease.is_zero();
         self.longest_lease = self.longest_lease.max(lease);
     }
 
@@ -137,7 +147,12 @@ impl Operator {
         self.lease
     }
 
+    /// Returns the longest lease that a seed may have granted.
     pub(super) fn longest_lease(&self) -> Duration {
+        self.longest_lease.max(LEASE_DEFAULT * self.has_used_default.into())
+    }
+
+    pub(super) fn longest_lease_option(&self) -> Duration {
         self.longest_lease
     }
 

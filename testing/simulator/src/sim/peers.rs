@@ -45,7 +45,8 @@ impl Simulation {
             max_version: self.max_version(Host::Peer(index)),
             started: Timestamp::default().after(self.now.since(Instant::START)),
             hand_over_timeout: HAND_OVER_TIMEOUT,
-            pause_tolerance: self.plan.swarm.pause_tolerances.get(&index).copied().unwrap_or_default(),
+            pause_tolerance: self.plan.swarm.pause_tolerances.get(&index).copied(),
+            lease: self.plan.swarm.lease_of(index),
             ..Config::default()
         };
         let rng_seed = self.entropy();

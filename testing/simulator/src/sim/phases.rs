@@ -130,7 +130,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Returns the time limit for convergence. With leases, a recovery and a removal first wait for one to end.
+    /// Returns the time limit for convergence. A recovery and a removal first wait for a lease to end.
     fn converges_within(&self) -> Duration {
         let has_random_knobs = self.plan.swarm.has_random_knobs;
         2 * self.operator.longest_lease()

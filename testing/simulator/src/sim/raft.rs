@@ -428,6 +428,7 @@ impl Simulation {
             | Body::Secure(_)
             | Body::Revoke(_)
             | Body::Lease(_)
+            | Body::Holder { .. }
             | Body::Renewal { .. }
             | Body::Actor(_)
             | Body::Note(_)

@@ -43,7 +43,7 @@ impl Simulation {
         let registry = on_disk.replay();
         let configured = self.operator.lease();
         // The wait cannot cover a lease that neither the survivor's log nor its options have.
-        let knows_longest_lease = registry.lease().max(configured) >= self.operator.longest_lease();
+        let knows_longest_lease = registry.longest_lease(configured) >= self.operator.longest_lease();
         // The ground truth has the entries of the first cluster and of the latest successor only.
         let is_abandoned = on_disk.first_index() > 0 && seed.is_lost;
         if !seed.has_own_log()
@@ -58,7 +58,7 @@ impl Simulation {
         self.seeds.iter_mut().for_each(|seed| seed.is_lost = true);
         let wait = match self.plan.injected_bug {
             Some(InjectedBug::RecoveryIgnoresLeases) => Duration::ZERO,
-            Some(InjectedBug::RecoveryIgnoresConfiguredLease) => registry.longest_lease(Duration::ZERO),
+            Some(InjectedBug::RecoveryIgnoresConfiguredLease) => registry.lease(),
             _ => registry.longest_lease(configured),
         };
         if registry.lease() < self.checker.truth().registry().lease() {

@@ -1,5 +1,7 @@
 //! Starts and steps seeds, and performs their effects.
 
+use std::time::Duration;
+
 use coterie_common::wire::message::{MeshMessage, Registration, SeedId, SessionMessage, TransferMessage};
 use coterie_common::{Instant, MemberId, Message, Timestamp};
 use coterie_seed::core::{Config, Effect, Input, Registry, Seed, SessionId};
@@ -54,6 +56,7 @@ impl Simulation {
             requests_from,
             patience: self.plan.swarm.network.patience(),
             lease,
+            pause_tolerance: (!self.plan.swarm.has_default_tolerance).then_some(Duration::ZERO),
             printed: (seed.replica.len() as u64).saturating_sub(1),
             max_version,
             started: Timestamp::default().after(self.now.since(Instant::START)),
@@ -67,7 +70,16 @@ impl Simulation {
             self.reset_old_connections(host);
         }
         self.observe(&Observed::Started { host });
-        self.observe(&Observed::LeaseConfigured { lease });
+        self.observe(&Observed::LeaseConfigured {
+            lease,
+            has_default_tolerance: self.plan.swarm.has_default_tolerance,
+        });
+        if matches!(
+            self.plan.injected_bug,
+            Some(InjectedBug::LeadershipIgnoresLease | InjectedBug::ShardsIgnoreLease)
+        ) {
+            self.observe(&Observed::LeasesIgnored);
+        }
         if self.seeds[index].participates {
             self.observe_participation(index);
         }

@@ -103,8 +103,8 @@ impl Simulation {
                     self.after(UNTIL_FAILURE, SimEvent::CandidacyFails(index, id));
                 }
             }
-            CandidacyEvent::Granted { needs_lease, shards, .. } => {
-                marks.hit(if needs_lease { "shards_granted_with_lease" } else { "shards_granted" });
+            CandidacyEvent::Granted { shards, .. } => {
+                marks.hit("shards_granted");
                 candidacy.kept.extend(shards);
                 self.release_failing(index, id);
             }
@@ -240,8 +240,7 @@ impl Simulation {
 
     /// Reports the lease of one shard as expired, if the peer has a lease.
     pub(super) fn expire_shard_lease(&mut self, peer: usize) {
-        if let Some((id, shard, token)) = self.workers.first_shard(peer).filter(|_| self.plan.has_leases()) {
-            self.observe(&Observed::LeaseFoundExpired);
+        if let Some((id, shard, token)) = self.workers.first_shard(peer) {
             self.request(peer, id, CandidacyRequest::LeaseExpired { shard, token });
         }
     }
@@ -290,9 +289,6 @@ impl Simulation {
 
     fn tamper_with_candidacy(&mut self, id: CandidacyId, event: &mut CandidacyEvent) {
         match (self.plan.injected_bug, event) {
-            (Some(InjectedBug::ShardsIgnoreLease), CandidacyEvent::Granted { needs_lease, .. }) => {
-                *needs_lease = false;
-            }
             (Some(InjectedBug::RebalancesReleaseAll), CandidacyEvent::ReleaseRequested(shards)) => {
                 shards.extend(self.workers.candidacy(id).iter().flat_map(|it| it.kept.keys()));
             }

@@ -10,7 +10,7 @@ use coterie_common::wire::message::{
     SessionMessage, Subject, SyncMessage, Vote,
 };
 use coterie_common::{
-    Address, Amounts, Change, Event, Finding, MemberId, Message, RejectReason, Scope, Version, VersionRange,
+    Address, Amounts, Change, Event, Finding, MemberId, Message, Scope, Version, VersionRange,
 };
 use coterie_peer::core::{CampaignState, Effect, Peer};
 use coterie_seed::core::entry::Body;
@@ -50,12 +50,10 @@ impl Simulation {
                     reply.rejection = None;
                     reply.vote.finding = Finding::Silent;
                 }
-                let is_kept = reply
-                    .rejection
-                    .as_ref()
-                    .is_some_and(|rejection| rejection.reason == RejectReason::LeaseGranted);
-                if is_kept && ignores_grant(bug, &reply.vote) {
-                    reply.rejection = None;
+                if reply.waits_for_lease() && ignores_grant(bug, &reply.vote) {
+                    (reply.rejection, reply.age_ms) = (None, 0);
+                } else if reply.waits_for_lease() && bug == InjectedBug::VotesOmitGrantEnd {
+                    reply.age_ms = 0;
                 }
                 Some(Message::Mesh(MeshMessage::Vote(reply)))
             }
@@ -185,6 +183,15 @@ impl Simulation {
                 let member = self.member_on(id).map(|member| member.incarnation);
                 lease.granted = lease.granted.or(member);
             }
+            (InjectedBug::GrantsPrecedeRecord, SessionMessage::Lease(lease)) => {
+                let is_plain =
+                    |member: &MemberId| self.checker.truth().registry().lease_limit(*member).is_none();
+                lease.granted =
+                    lease.granted.or(self.member_on(id).filter(is_plain).map(|member| member.incarnation));
+            }
+            (InjectedBug::GrantsExceedRecord, SessionMessage::Lease(lease)) => {
+                lease.time = self.checker.truth().registry().lease().max(lease.time);
+            }
             (InjectedBug::LeaseStartsAtGrant, SessionMessage::Lease(lease)) => {
                 let peer = self.traffic.connections.get(id).map(|connection| connection.ends[0].host);
                 if let Some(Host::Peer(peer)) = peer {
@@ -255,9 +262,6 @@ impl Simulation {
         mut message: SessionMessage,
     ) -> Option<SessionMessage> {
         match (bug, &mut message) {
-            (InjectedBug::LeadershipIgnoresLease, SessionMessage::Leaders { needs_lease, .. }) => {
-                *needs_lease = false;
-            }
             (InjectedBug::LatestCampaignLeads, SessionMessage::Leaders { leaders, .. }) => {
                 let queues = self.checker.truth().registry().campaigns();
                 let latest = queues.iter().filter_map(|(name, queue)| Some((name.clone(), *queue.last()?)));
@@ -285,8 +289,7 @@ impl Simulation {
         self.plan.injected_bug.filter(|bug| *bug == InjectedBug::CampaignNumbersIgnored)?;
         let core = self.peers[index].core.as_ref()?;
         let leader = core.leaders().elections.get(election).filter(|it| Some(it.member) == core.member())?;
-        let needs_lease = !self.plan.swarm.lease.is_zero();
-        Some(CampaignState::Leading { member: leader.member, token: leader.token, needs_lease })
+        Some(CampaignState::Leading { member: leader.member, token: leader.token })
     }
 
     /// Returns the member ID that the peer of a session believes it has.

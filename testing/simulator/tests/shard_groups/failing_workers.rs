@@ -5,8 +5,8 @@ use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::{Fault, Worker};
 use coterie_simulator::plan::injected_bug::InjectedBug;
 
-use super::{AT, END, MS, Timeline, WORKER, exclusive, fenced, plan_of};
-use crate::scenario::{assert_found, cut_off};
+use super::{AT, END, MS, Timeline, WORKER, plan_of, with_default_lease, with_short_lease};
+use crate::scenario::{SEEDS, assert_found};
 
 /// A healthy service and a healthy registered instance.
 const HEALTHY: u8 = 0b110_0011;
@@ -41,7 +41,7 @@ fn instances_of_a_killed_member_are_withdrawn_before_its_lease_ends() {
 /// The member never loses its lease, so it keeps its shards and their tokens.
 #[test]
 fn mark_is_cleared_when_the_member_answers_again() {
-    let plan = with_long_lease(fenced([
+    let plan = with_long_lease(with_default_lease([
         (2_000, Fault::Advertise(2, HEALTHY)),
         (AT + 6_000, Fault::Pause(Host::Peer(2), 3_000 * MS)),
         (AT + 9_000, Fault::Heal),
@@ -64,14 +64,15 @@ fn mark_is_not_cleared_without_answers() {
 
 #[test]
 fn unreachable_candidate_keeps_its_shards_and_gets_no_more() {
-    let plan = with_long_lease(fenced([(AT, kill(2)), (AT + 500, Fault::WithdrawFromGroup(1, 0))]));
+    let plan =
+        with_long_lease(with_default_lease([(AT, kill(2)), (AT + 500, Fault::WithdrawFromGroup(1, 0))]));
     assert_eq!(Timeline::of(&plan).counts(AT + 1_400), [8, 0]);
     assert_found(&plan, InjectedBug::MarksIgnored, "shard_placement", "was granted to the unreachable");
 }
 
 #[test]
 fn successor_of_a_crashed_worker_takes_no_further_share() {
-    let plan = with_long_lease(fenced([
+    let plan = with_long_lease(with_default_lease([
         (1_500, Fault::TakeSharedName(2)),
         (1_500, Fault::Leave(3)),
         (AT, kill(2)),
@@ -88,7 +89,7 @@ fn successor_of_a_crashed_worker_takes_no_further_share() {
 #[test]
 fn shards_of_a_failing_worker_reach_healthy_ones_and_return() {
     let failure = [(AT, Fault::FailWork(2, u32::MAX, 20_000 * MS)), (AT + 20_000, Fault::Heal)];
-    for plan in [fenced(failure.clone()), exclusive(failure)] {
+    for plan in [with_default_lease(failure.clone()), with_short_lease(failure)] {
         let timeline = Timeline::of(&plan);
         let working = (AT..AT + 20_000).step_by(100).filter(|at| timeline.counts(*at) == [6, 6, 0]).count();
         assert!(working >= 180, "healthy workers had all shards in {working} of 200 samples");
@@ -104,7 +105,7 @@ fn shards_of_a_failing_worker_reach_healthy_ones_and_return() {
 #[test]
 fn shard_that_fails_everywhere_delays_only_itself() {
     let failures = (0..3).map(|peer| (AT, Fault::FailWork(peer, 1 << 7, 10_000 * MS)));
-    let timeline = Timeline::of(&fenced(failures.chain([(AT + 10_000, Fault::Heal)])));
+    let timeline = Timeline::of(&with_default_lease(failures.chain([(AT + 10_000, Fault::Heal)])));
     let grants = timeline.grants_since(AT);
     assert!(grants.iter().all(|it| it.shard == 7) && (15..40).contains(&grants.len()), "{grants:?}");
     assert_eq!(timeline.counts(END), [4, 4, 4]);
@@ -144,10 +145,12 @@ fn group_stays_visible_after_its_failing_worker_has_withdrawn() {
     assert_found(&plan, InjectedBug::FailuresIgnored, "stopped_work", "shard group g0 has vanished");
 }
 
-/// The seeds wait longer than the member's own clock, so the member itself reports the loss.
+/// Restarted seeds wait for the grants that they have forgotten, so the member itself reports the loss.
 #[test]
 fn election_stays_visible_after_its_leader_has_lost_its_lease() {
-    let mut plan = plan_of([(2_000, Fault::Campaign(0, 0)), (AT, cut_off(0)), (AT + 1_050, Fault::Heal)]);
+    let starts = (0..SEEDS).map(|seed| (AT + 1_500, Fault::Start(Host::Seed(seed))));
+    let mut plan =
+        plan_of([(2_000, Fault::Campaign(0, 0)), (AT, Fault::KillAllSeeds)].into_iter().chain(starts));
     plan.swarm.lease = 1_000 * MS;
     Timeline::of(&plan);
     assert_found(&plan, InjectedBug::FailuresIgnored, "stopped_work", "election e0 has vanished");
@@ -157,7 +160,7 @@ fn election_stays_visible_after_its_leader_has_lost_its_lease() {
 #[test]
 fn recovered_workers_take_the_idle_shards_during_their_pauses() {
     let crashes = (0..3).map(|peer| (AT, Fault::FailWorkers(peer, 45_000 * MS)));
-    let plan = fenced(crashes.chain([(AT + 110_000, Fault::Heal)]));
+    let plan = with_short_lease(crashes.chain([(AT + 110_000, Fault::Heal)]));
     assert_eq!(Timeline::of(&plan).counts::<3>(AT + 46_500).iter().sum::<usize>(), 12);
     assert_found(&plan, InjectedBug::PausesIgnoreVacancy, "idle_shards", "has been idle");
 }

@@ -5,7 +5,9 @@ use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::fault::{Fault, Worker};
 use coterie_simulator::plan::injected_bug::InjectedBug;
 
-use super::{AT, END, MS, Timeline, WORKER, assert_all_granted_again, exclusive, fenced, with_third};
+use super::{
+    AT, END, MS, Timeline, WORKER, assert_all_granted_again, with_default_lease, with_short_lease, with_third,
+};
 use crate::scenario::{SEEDS, assert_found, cut_off};
 
 fn losses(timeline: &Timeline, reason: LossReason) -> u64 {
@@ -16,7 +18,7 @@ fn losses(timeline: &Timeline, reason: LossReason) -> u64 {
 #[test]
 fn shards_of_a_dead_owner_move_after_its_lease() {
     let kill = [(AT, Fault::Kill(Host::Peer(2)))];
-    for (plan, earliest) in [(fenced(kill.clone()), AT), (exclusive(kill), AT + 500)] {
+    for (plan, earliest) in [(with_default_lease(kill.clone()), AT), (with_short_lease(kill), AT + 500)] {
         let timeline = Timeline::of(&plan);
         assert_eq!((timeline.counts(AT - 1), timeline.counts(END)), ([4, 4, 4], [6, 6, 0]));
         let moved = timeline.grants_since(AT);
@@ -27,15 +29,17 @@ fn shards_of_a_dead_owner_move_after_its_lease() {
 
 #[test]
 fn owner_that_dies_while_releasing_blocks_no_shard() {
-    let plan = exclusive([(AT, Fault::JoinGroup(3, WORKER)), (AT + 500, Fault::Kill(Host::Peer(2)))]);
+    let plan = with_short_lease([(AT, Fault::JoinGroup(3, WORKER)), (AT + 500, Fault::Kill(Host::Peer(2)))]);
     let timeline = Timeline::of(&with_third(Worker { hangs: true, ..WORKER }, plan));
     assert_eq!((timeline.counts(AT + 499), timeline.counts(END)), ([3, 3, 4, 2], [4, 4, 0, 4]));
 }
 
 #[test]
 fn releases_complete_after_the_newcomer_has_died() {
-    let timeline =
-        Timeline::of(&fenced([(AT, Fault::JoinGroup(3, WORKER)), (AT + 40, Fault::Kill(Host::Peer(3)))]));
+    let timeline = Timeline::of(&with_default_lease([
+        (AT, Fault::JoinGroup(3, WORKER)),
+        (AT + 40, Fault::Kill(Host::Peer(3))),
+    ]));
     let released = timeline.grants.iter().filter(|grant| grant.released_at > Some(AT + 40));
     assert_eq!((released.count(), timeline.counts(END)), (3, [4, 4, 4, 0]));
 }
@@ -43,7 +47,7 @@ fn releases_complete_after_the_newcomer_has_died() {
 #[test]
 fn paused_or_cut_off_owner_stops_before_its_successors_start() {
     for fault in [Fault::Pause(Host::Peer(2), 7_000 * MS), cut_off(2)] {
-        let plan = exclusive([(AT, fault.clone()), (AT + 7_000, Fault::Heal)]);
+        let plan = with_short_lease([(AT, fault.clone()), (AT + 7_000, Fault::Heal)]);
         let timeline = Timeline::of(&plan);
         assert_eq!((timeline.counts(AT + 6_999), timeline.counts(END)), ([6, 6], [4, 4, 4]));
         assert_eq!(losses(&timeline, LossReason::LeaseLapsed), 1);
@@ -58,14 +62,16 @@ fn paused_or_cut_off_owner_stops_before_its_successors_start() {
 fn owners_continue_while_the_seeds_cannot_reach_each_other() {
     let split = (1..SEEDS)
         .map(|seed| (AT, Fault::Partition(vec![Host::Seed(seed)], (0..seed).map(Host::Seed).collect())));
-    let timeline = Timeline::of(&exclusive(split.chain([(AT + 7_000, Fault::Heal)])));
+    let timeline = Timeline::of(&with_short_lease(split.chain([(AT + 7_000, Fault::Heal)])));
     assert_eq!((timeline.counts(AT + 6_999), losses(&timeline, LossReason::LeaseLapsed)), ([4, 4, 4], 0));
 }
 
 #[test]
 fn owner_whose_lease_lapses_gets_shards_under_new_tokens() {
-    let timeline =
-        Timeline::of(&exclusive([(AT, Fault::Pause(Host::Peer(2), 950 * MS)), (AT + 2_000, Fault::Heal)]));
+    let timeline = Timeline::of(&with_short_lease([
+        (AT, Fault::Pause(Host::Peer(2), 950 * MS)),
+        (AT + 2_000, Fault::Heal),
+    ]));
     assert_eq!((losses(&timeline, LossReason::LeaseLapsed), timeline.marks.get("rejoins")), (1, 0));
     let granted: Vec<u32> = timeline.grants_since(AT).iter().map(|grant| grant.shard).collect();
     assert!(timeline.shards_of(2, AT - 1).iter().all(|shard| granted.contains(shard)), "{granted:?}");
@@ -77,7 +83,7 @@ fn owner_whose_lease_lapses_gets_shards_under_new_tokens() {
 fn early_loss_delays_the_next_owner_until_the_deadline() {
     let plan = with_third(
         Worker { release_delay: 3_000 * MS, ..WORKER },
-        exclusive([(AT, Fault::ExpireShardLease(2))]),
+        with_short_lease([(AT, Fault::ExpireShardLease(2))]),
     );
     let moved = Timeline::of(&plan).grants_since(AT);
     assert!(moved.len() == 4 && moved.iter().all(|it| (AT + 500..AT + 3_000).contains(&it.at)), "{moved:?}");
@@ -86,7 +92,7 @@ fn early_loss_delays_the_next_owner_until_the_deadline() {
 
 #[test]
 fn owner_that_cannot_open_connections_is_replaced() {
-    let plan = exclusive([(AT, Fault::CutOutgoing(2, (0..SEEDS).map(Host::Seed).collect()))]);
+    let plan = with_short_lease([(AT, Fault::CutOutgoing(2, (0..SEEDS).map(Host::Seed).collect()))]);
     let timeline = Timeline::of(&plan);
     assert_eq!(timeline.marks.get("rejoins"), 0);
     let first = timeline.grants_since(AT)[0];
@@ -99,11 +105,10 @@ fn owner_that_cannot_open_connections_is_replaced() {
 fn grant_that_arrives_after_a_lapse_starts_no_work() {
     let resumed = AT + 1_090;
     let pause = Fault::Pause(Host::Peer(3), 1_050 * MS);
-    let timeline = Timeline::of(&exclusive([
-        (AT, Fault::JoinGroup(3, WORKER)),
-        (AT + 40, pause),
-        (resumed, Fault::Heal),
-    ]));
+    let mut plan =
+        with_short_lease([(AT, Fault::JoinGroup(3, WORKER)), (AT + 40, pause), (resumed, Fault::Heal)]);
+    plan.swarm.pause_tolerances.insert(3, 5_000 * MS);
+    let timeline = Timeline::of(&plan);
     let released =
         timeline.grants.iter().filter(|it| it.released_at.is_some_and(|at| (AT..resumed).contains(&at)));
     assert_eq!((released.count(), timeline.marks.get("rejoins")), (3, 0));
@@ -117,16 +122,18 @@ fn work_stops_without_a_quorum_and_resumes_under_new_tokens() {
     let outage = (1..SEEDS)
         .map(Host::Seed)
         .flat_map(|seed| [(AT, Fault::Kill(seed)), (AT + 3_000, Fault::Start(seed))]);
-    let timeline = Timeline::of(&exclusive(outage.clone()));
+    let timeline = Timeline::of(&with_short_lease(outage.clone()));
     assert_eq!((timeline.counts(AT + 1_050), timeline.counts(END)), ([0, 0, 0], [4, 4, 4]));
     assert_all_granted_again(&timeline, AT);
-    assert!(Timeline::of(&fenced(outage)).grants.iter().all(|it| it.at < AT && it.lost_at.is_none()));
+    assert!(
+        Timeline::of(&with_default_lease(outage)).grants.iter().all(|it| it.at < AT && it.lost_at.is_none())
+    );
 }
 
 #[test]
 fn recovery_ends_all_ownerships() {
     let recovery = [(AT, Fault::ForceNewCluster)];
-    for plan in [fenced(recovery.clone()), exclusive(recovery)] {
+    for plan in [with_default_lease(recovery.clone()), with_short_lease(recovery)] {
         let timeline = Timeline::of(&plan);
         assert_eq!(timeline.counts(END), [4, 4, 4]);
         assert_all_granted_again(&timeline, AT);
@@ -139,7 +146,7 @@ fn tokens_rise_across_a_recovery_from_a_second_survivor() {
     // The changes of tags raise the tokens. More releases in a row would count as failing work.
     let change = |step| if step < 56 { Fault::SetTags(0) } else { Fault::DropShard(0) };
     let changes = (0..60).map(|step| (AT + 7_000 + 50 * step, change(step)));
-    let plan = exclusive(changes.chain([
+    let plan = with_short_lease(changes.chain([
         (AT, Fault::RecoverFrom(0)),
         (AT + 11_000, Fault::RecoverFrom(1)),
         (AT + 11_000, Fault::Kill(Host::Peer(0))),
@@ -155,7 +162,7 @@ fn tokens_rise_across_a_recovery_from_a_second_survivor() {
 /// The restore discards a withdrawal and its grants, but no change of the view.
 #[test]
 fn owners_notice_a_restore_of_all_seeds() {
-    let mut plan = fenced([
+    let mut plan = with_default_lease([
         (AT, Fault::BackUpSeeds),
         (AT, Fault::WatchGroup(3, 0)),
         (AT + 200, Fault::WithdrawFromGroup(2, 0)),

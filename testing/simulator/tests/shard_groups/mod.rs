@@ -25,26 +25,26 @@ const END: u64 = u64::MAX - 1;
 const WORKER: Worker =
     Worker { group: 0, shards: 12, release_delay: Duration::from_millis(100), hangs: false };
 
-/// Returns a plan without leases for four peers, whose fault injection ends a second after the last of `faults`.
+/// Returns a plan with the default lease for four peers, whose fault injection ends a second after the last of `faults`.
 fn plan_of(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
     let faults: Vec<_> = faults.into_iter().collect();
     let chaos = Duration::from_millis(faults.iter().map(|(at, _)| *at).max().unwrap() + 1_000);
     Plan::new(0, Swarm { chaos, start_within: 500 * MS, drift_ppm: 20_000, ..Swarm::calm(SEEDS, 4) }, faults)
 }
 
-/// Returns a plan without leases in which peers 0, 1 and 2 join the group in this order, and `faults` follow.
-fn fenced(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
+/// Returns a plan with the default lease in which peers 0, 1 and 2 join the group in this order, and `faults` follow.
+fn with_default_lease(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
     plan_of((0..3).map(|peer| (2_000 + 400 * peer as u64, Fault::JoinGroup(peer, WORKER))).chain(faults))
 }
 
-/// Returns the plan of [`fenced`] with leases.
-fn exclusive(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
-    let mut plan = fenced(faults);
+/// Returns the plan of [`with_default_lease`] with a short lease.
+fn with_short_lease(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
+    let mut plan = with_default_lease(faults);
     plan.swarm.lease = LEASE;
     plan
 }
 
-/// Replaces the worker of peer 2 in a plan of [`fenced`]. That peer releases no shard before [`AT`].
+/// Replaces the worker of peer 2 in a plan of [`with_default_lease`]. That peer releases no shard before [`AT`].
 fn with_third(worker: Worker, mut plan: Plan) -> Plan {
     plan.faults[2].1 = Fault::JoinGroup(2, worker);
     plan

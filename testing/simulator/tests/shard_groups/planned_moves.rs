@@ -5,7 +5,7 @@ use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::fault::{DRAINING, Fault, Worker};
 use coterie_simulator::plan::injected_bug::InjectedBug;
 
-use super::{AT, END, MS, Timeline, WORKER, exclusive, fenced, plan_of, with_third};
+use super::{AT, END, MS, Timeline, WORKER, plan_of, with_default_lease, with_short_lease, with_third};
 use crate::scenario::assert_found;
 
 const HANGING: Worker = Worker { hangs: true, ..WORKER };
@@ -23,7 +23,7 @@ fn assert_handed_over(timeline: &Timeline) {
 
 #[test]
 fn join_moves_shards_only_to_the_newcomer() {
-    let plan = fenced([(AT, Fault::JoinGroup(3, WORKER))]);
+    let plan = with_default_lease([(AT, Fault::JoinGroup(3, WORKER))]);
     let timeline = Timeline::of(&plan);
     assert_handed_over(&timeline);
     assert_eq!(timeline.grants_since(AT).iter().map(|grant| grant.peer).collect::<Vec<_>>(), [3, 3, 3]);
@@ -34,7 +34,7 @@ fn join_moves_shards_only_to_the_newcomer() {
 
 #[test]
 fn each_candidacy_of_a_member_gets_a_share() {
-    let timeline = Timeline::of(&fenced([(AT, Fault::JoinGroup(0, WORKER))]));
+    let timeline = Timeline::of(&with_default_lease([(AT, Fault::JoinGroup(0, WORKER))]));
     assert_handed_over(&timeline);
     assert_eq!(timeline.counts(END), [6, 3, 3]);
 }
@@ -42,7 +42,7 @@ fn each_candidacy_of_a_member_gets_a_share() {
 #[test]
 fn withdrawal_drain_and_leave_hand_over_first() {
     for departure in [Fault::WithdrawFromGroup(2, 0), Fault::Advertise(2, DRAINING), Fault::Leave(2)] {
-        let timeline = Timeline::of(&exclusive([(AT, departure.clone())]));
+        let timeline = Timeline::of(&with_short_lease([(AT, departure.clone())]));
         assert_handed_over(&timeline);
         assert_eq!((timeline.grants_since(AT).len(), timeline.counts(AT + 500)), (4, [6, 6, 0]));
         assert_eq!(timeline.leaves.is_empty(), departure != Fault::Leave(2));
@@ -53,7 +53,7 @@ fn withdrawal_drain_and_leave_hand_over_first() {
 #[test]
 fn member_gets_shards_again_after_a_drain() {
     for pause in [10, 1_000] {
-        let timeline = Timeline::of(&fenced([
+        let timeline = Timeline::of(&with_default_lease([
             (AT, Fault::Advertise(2, DRAINING)),
             (AT + pause, Fault::Advertise(2, 0)),
         ]));
@@ -65,7 +65,7 @@ fn member_gets_shards_again_after_a_drain() {
 /// The simulated peers wait four seconds for the releases.
 #[test]
 fn leave_that_cannot_wait_lets_the_lease_expire() {
-    let plan = with_third(HANGING, exclusive([(AT, Fault::Leave(2)), (AT + 6_000, Fault::Heal)]));
+    let plan = with_third(HANGING, with_short_lease([(AT, Fault::Leave(2)), (AT + 6_000, Fault::Heal)]));
     let timeline = Timeline::of(&plan);
     assert_eq!((timeline.leaves.len(), timeline.marks.get("exits_without_leave")), (0, 1));
     let moved = timeline.grants_since(AT);
@@ -78,7 +78,7 @@ fn hanging_release_delays_one_shard_and_causes_a_warning() {
     let until = warns_from + 8_000;
     let timeline = Timeline::of(&with_third(
         HANGING,
-        exclusive([(AT, Fault::JoinGroup(3, WORKER)), (until, Fault::Heal)]),
+        with_short_lease([(AT, Fault::JoinGroup(3, WORKER)), (until, Fault::Heal)]),
     ));
     assert_handed_over(&timeline);
     assert_eq!((timeline.counts(until), timeline.counts(END)), ([3, 3, 4, 2], [3, 3, 3, 3]));
@@ -94,7 +94,8 @@ fn hanging_release_delays_one_shard_and_causes_a_warning() {
 fn late_release_clears_its_warning() {
     let slow = Worker { release_delay: RELEASE_WARNING_AFTER + 10_000 * MS, ..WORKER };
     let until = AT + slow.release_delay.as_millis() as u64 + 8_000;
-    let plan = with_third(slow, fenced([(AT, Fault::JoinGroup(3, WORKER)), (until, Fault::Heal)]));
+    let plan =
+        with_third(slow, with_default_lease([(AT, Fault::JoinGroup(3, WORKER)), (until, Fault::Heal)]));
     let warnings = Timeline::of(&plan).warnings;
     let of_releases = warnings.iter().filter(|(.., text)| text.starts_with("a release of a shard hangs"));
     let cleared: Vec<_> =
@@ -118,7 +119,7 @@ fn repeated_release_does_not_end_a_later_ownership() {
 /// The newcomer withdraws while it is paused, so it handles the withdrawal before the grants.
 #[test]
 fn grant_after_a_withdrawal_starts_no_work() {
-    let timeline = Timeline::of(&fenced([
+    let timeline = Timeline::of(&with_default_lease([
         (AT, Fault::JoinGroup(3, WORKER)),
         (AT + 40, Fault::Pause(Host::Peer(3), 200 * MS)),
         (AT + 41, Fault::WithdrawFromGroup(3, 0)),
@@ -153,7 +154,7 @@ fn many_releases_take_several_updates() {
 
 #[test]
 fn pushes_reach_only_candidates_and_watchers() {
-    let plan = fenced([
+    let plan = with_default_lease([
         (AT, Fault::WatchGroup(3, 0)),
         (AT + 200, Fault::WithdrawFromGroup(2, 0)),
         (AT + 1_000, Fault::UnwatchGroup(3, 0)),
@@ -167,14 +168,15 @@ fn pushes_reach_only_candidates_and_watchers() {
 
 #[test]
 fn watcher_follows_every_move() {
-    let plan = fenced([(1_000, Fault::WatchGroup(3, 0))]);
+    let plan = with_default_lease([(1_000, Fault::WatchGroup(3, 0))]);
     assert!(Timeline::of(&plan).pushes.iter().any(|(at, peer)| *peer == 3 && *at > 2_800));
     assert_found(&plan, InjectedBug::ShardPushLeavesOneOut, "shard_watchers", "but the log has");
 }
 
 #[test]
 fn later_member_with_another_count_is_rejected() {
-    let timeline = Timeline::of(&fenced([(AT, Fault::JoinGroup(3, Worker { shards: 16, ..WORKER }))]));
+    let timeline =
+        Timeline::of(&with_default_lease([(AT, Fault::JoinGroup(3, Worker { shards: 16, ..WORKER }))]));
     let (peer, detail) = &timeline.rejections[0];
     assert!(*peer == 3 && detail.contains("has 12 shards, but this member expects 16"), "{detail}");
     assert_eq!((timeline.grants_since(AT).len(), timeline.counts(END)), (0, [4, 4, 4, 0]));

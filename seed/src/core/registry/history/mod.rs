@@ -6,6 +6,7 @@
 
 mod derive;
 mod feed;
+mod lapses;
 mod outages;
 mod query;
 #[cfg(test)]

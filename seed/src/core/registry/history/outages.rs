@@ -49,18 +49,10 @@ impl Registry {
                 _ => {}
             }
         }
-        if let Some(from) = stopped_at {
+        // Only a leader of 0.5.0 writes these notes, so the last one may lack its end. From version 9, every seed grants leases.
+        if let Some(from) = stopped_at.filter(|_| !self.names_holders()) {
             attribute_to_stop(part, from, None);
         }
-    }
-
-    /// Returns whether the last note about leases says that too few seeds grant them.
-    pub(crate) fn are_leases_stopped(&self) -> bool {
-        self.outage_events().fold(false, |are_stopped, (_, event)| match event {
-            ClusterEvent::LeasesStopped(_) => true,
-            ClusterEvent::LeasesResumed => false,
-            _ => are_stopped,
-        })
     }
 
     /// Returns the current seeds among `names`, which bounds what a note can store.

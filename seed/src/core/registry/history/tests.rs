@@ -5,7 +5,7 @@ use coterie_common::history::{
 };
 use coterie_common::state::record::{Record, RecordUpdate};
 use coterie_common::state::shard_group::Candidacy;
-use coterie_common::wire::message::{Cause, Note, OwnAction, OwnRequest, SeedId, Stages, Subject};
+use coterie_common::wire::message::{Cause, Lapse, Note, OwnAction, OwnRequest, SeedId, Stages, Subject};
 use coterie_common::{
     Advertisement, CampaignUpdate, Certainty, Epoch, Finding, Health, MemberId, Service, ServiceInstance,
     ServiceUpdate, Timestamp,
@@ -271,6 +271,27 @@ fn recovery_and_restore_keep_the_history_and_appear_under_every_subject() {
 }
 
 #[test]
+fn lapse_has_the_death_that_soon_follows_it_as_its_cause() {
+    let (mut cluster, members @ [early, late, _]) = with_members();
+    for member in members {
+        campaign(&mut cluster, member, true, Claims::default());
+        let lapse = Lapse { member, sequence: cluster.registry.lapse_sequence(member).unwrap() };
+        let votes = cluster.votes(&Subject::Lapse(lapse), Finding::CannotProbe);
+        assert_eq!(cluster.apply(Body::Lapse { ballot: BALLOT, lapse, votes }), Applied::CampaignsEnded);
+    }
+    for dead in [early, late] {
+        cluster.now = cluster.now.after(Duration::from_secs(10));
+        kill(&mut cluster, dead);
+    }
+    let mut part = query(&cluster, HistorySubject::Election("cron".to_owned()));
+    cluster.registry.attribute_to_deaths(&mut part);
+    part.events.retain(|(_, event)| matches!(event.kind, EventKind::Leader { leader: None, .. }));
+    let mut expected = members.map(|member| EventCause::Member(member, MemberEvent::NoLease));
+    expected[0] = EventCause::Member(early, DIED);
+    assert_eq!(part.events.iter().map(|(_, event)| event.cause).collect::<Vec<_>>(), expected);
+}
+
+#[test]
 fn lost_lease_has_the_latest_outage_that_covers_it_as_its_cause() {
     let at = |seconds| Timestamp::default().after(Duration::from_secs(seconds));
     let mut cluster = Cluster::new();
@@ -297,7 +318,6 @@ fn lost_lease_has_the_latest_outage_that_covers_it_as_its_cause() {
             campaign(&mut cluster, member, true, Claims::default());
             campaign(&mut cluster, member, false, Claims::single("cron", Claims::LEASE_LAPSED));
         }
-        assert_eq!(cluster.registry.are_leases_stopped(), (50..70).contains(&second) || second >= 90);
     }
     let mut part = query(&cluster, HistorySubject::Election("cron".to_owned()));
     cluster.registry.attribute_to_outages(&mut part);
@@ -310,7 +330,7 @@ fn lost_lease_has_the_latest_outage_that_covers_it_as_its_cause() {
         EventCause::LeasesStopped(member, at(50)),
         EventCause::LeasesStopped(member, at(50)),
         own,
-        EventCause::LeasesStopped(member, at(90)),
+        own,
     ];
     assert_eq!(part.events.iter().map(|(_, event)| event.cause).collect::<Vec<_>>(), expected);
 }

@@ -59,7 +59,9 @@ struct Journal {
 }
 
 pub(super) fn create_lab() -> Lab {
-    let layout = HostLayout { seeds: 1, peers: MEMBERS.len(), seed_args: Vec::new(), peer_args: Vec::new() };
+    // Several faults last until the seed has removed a silent member.
+    let seed_args = vec!["--pause-tolerance=0s".to_owned()];
+    let layout = HostLayout { seeds: 1, peers: MEMBERS.len(), seed_args, peer_args: Vec::new() };
     Lab::new(HostKind::Namespaces { program: program() }, &layout).expect("the hosts are created")
 }
 

@@ -19,16 +19,20 @@ use crate::harness::{socket_path, test_on};
 const ADDRESS: &str = "COTERIE_NEMESIS_CANDIDATE";
 const DIRECTORY: &str = "COTERIE_NEMESIS_DIRECTORY";
 
+/// The variable with a candidate's own lease in milliseconds, if it has one.
+const LEASE_MS: &str = "COTERIE_NEMESIS_LEASE_MS";
+
 /// The time between a leader's check and its write. A pause almost always begins within it.
 const WORK_TIME: Duration = Duration::from_millis(5);
 
-/// Starts a candidate on a host of the lab.
-pub(super) fn start(lab: &Lab, host: usize) -> NodeProcess {
+/// Starts a candidate on a host of the lab. Without `own_lease`, its campaign asks for the seeds' length.
+pub(super) fn start(lab: &Lab, host: usize, own_lease: Option<Duration>) -> NodeProcess {
     let output = File::options().create(true).append(true).open(output_path(lab, host)).unwrap();
     let mut command = test_on(lab, host, "elections::candidate::candidate_process");
     command
         .env(ADDRESS, lab.hosts[host].address.to_string())
         .env(DIRECTORY, lab.path())
+        .envs(own_lease.map(|time| (LEASE_MS, time.as_millis().to_string())))
         .stdout(Stdio::null())
         .stderr(output);
     NodeProcess::spawn(&mut command).expect("the candidate starts")
@@ -54,7 +58,10 @@ fn candidate_process() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let log = directory.join(format!("candidate-{address}.log")).display().to_string();
-        let join = coterie::join(address).seed_list(seed_list_path(&directory)).log_file(log);
+        let mut join = coterie::join(address).seed_list(seed_list_path(&directory)).log_file(log);
+        if let Ok(millis) = std::env::var(LEASE_MS) {
+            join = join.lease(Duration::from_millis(millis.parse().unwrap()));
+        }
         let member = join.timeout(Duration::from_secs(600)).await.expect("the candidate joins");
         loop {
             lead_once(&member, &directory).await;

@@ -23,8 +23,8 @@ const DURATION_MS: std::ops::Range<u64> = 100..1_500;
 /// The range of the pause between two faults in milliseconds.
 const QUIET_MS: std::ops::Range<u64> = 300..1_500;
 
-/// The longest time for which a fault of the leader waits for a takeover.
-const TAKEOVER_TIME_MAX: Duration = Duration::from_secs(10);
+/// The longest time for which a fault of the leader waits for a takeover. It exceeds the default lease by 10 s.
+const TAKEOVER_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// The time limit for a healed cluster to have a leader that writes.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(60);
@@ -70,16 +70,25 @@ pub(super) struct Nemesis<'a> {
     store: &'a Store,
     /// The candidates by host.
     candidates: BTreeMap<usize, NodeProcess>,
+    /// The lease that each candidate asks for at its join, by host.
+    own_leases: BTreeMap<usize, Option<Duration>>,
     rng: StdRng,
 }
 
 impl<'a> Nemesis<'a> {
     /// Starts the seeds and the candidates.
-    pub(super) fn start(lab: &'a mut Lab, store: &'a Store, number: u64) -> Self {
+    pub(super) fn start(
+        lab: &'a mut Lab,
+        store: &'a Store,
+        own_leases: &[Option<Duration>],
+        number: u64,
+    ) -> Self {
         lab.with_role(Role::Seed).into_iter().for_each(|seed| lab.start(seed).expect("the seed starts"));
-        let hosts = lab.with_role(Role::Peer).into_iter();
-        let candidates = hosts.map(|host| (host, candidate::start(lab, host))).collect();
-        Nemesis { lab, store, candidates, rng: StdRng::seed_from_u64(number) }
+        let own_leases: BTreeMap<usize, Option<Duration>> =
+            lab.with_role(Role::Peer).into_iter().zip(own_leases.iter().copied()).collect();
+        let candidates =
+            own_leases.iter().map(|(host, lease)| (*host, candidate::start(lab, *host, *lease))).collect();
+        Nemesis { lab, store, candidates, own_leases, rng: StdRng::seed_from_u64(number) }
     }
 
     /// Injects every fault once in random order, and repeats that until `time` has passed.
@@ -153,7 +162,7 @@ impl<'a> Nemesis<'a> {
             Fault::KillLeader => {
                 self.candidates.get_mut(&leader).unwrap().kill();
                 self.hold_until_takeover(write);
-                self.candidates.insert(leader, candidate::start(self.lab, leader));
+                self.candidates.insert(leader, candidate::start(self.lab, leader, self.own_leases[&leader]));
             }
             Fault::PauseLeader => {
                 self.candidates.get_mut(&leader).unwrap().pause();

@@ -12,32 +12,31 @@ mod store;
 use std::time::Duration;
 
 use coterie_common::Role;
+use coterie_common::base::clock::time_including_suspend;
 use coterie_lab::{HostKind, HostLayout, Lab, may_make_namespaces};
 
 use super::{common, duration_and_number};
 use faults::Nemesis;
-use record::{Elected, Record};
+use record::{Elected, Record, Write};
 use store::Store;
 
 /// The number of seeds, and also of candidates.
 const HOSTS_PER_ROLE: usize = 3;
 
 #[test]
-fn tokens_fence_old_leaders_without_leases() {
-    run_trial(&[], |record| {
-        record.check_fencing()?;
-        // A leader that is cut off cannot know of its successor, so the store must have needed the token.
-        if record.refused_count() == 0 { Err("no deposed leader tried to write".to_owned()) } else { Ok(()) }
-    });
+fn leaders_never_overlap_by_default() {
+    run_trial(&[], [None; HOSTS_PER_ROLE]);
 }
 
+/// Without a tolerance, the lapse of a lease races with the death of its holder.
 #[test]
-fn leaders_never_overlap_with_leases() {
-    run_trial(&["--lease", "500ms"], |record| record.check_fencing().and_then(|()| record.check_exclusion()));
+fn leaders_never_overlap_with_short_leases() {
+    let short = Some(Duration::from_millis(500));
+    run_trial(&["--lease", "1s", "--pause-tolerance", "0s"], [short, short, None]);
 }
 
-/// Runs a cluster whose seeds have `options` under faults, and applies `check` to what it recorded.
-fn run_trial(options: &[&str], check: impl Fn(&Record) -> Result<(), String>) {
+/// Runs a cluster under faults, and checks what it recorded. Its seeds have `options`, and its candidates `own_leases`.
+fn run_trial(options: &[&str], own_leases: [Option<Duration>; HOSTS_PER_ROLE]) {
     assert!(may_make_namespaces(), "network namespaces require root");
     let (seconds, number) = duration_and_number();
     let seed_args = options.iter().map(|option| (*option).to_owned()).collect();
@@ -47,13 +46,16 @@ fn run_trial(options: &[&str], check: impl Fn(&Record) -> Result<(), String>) {
     let mut lab = Lab::new(kind, &layout).expect("the hosts are created");
     let store = Store::start(lab.path());
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        Nemesis::start(&mut lab, &store, number).run(Duration::from_secs(seconds));
+        Nemesis::start(&mut lab, &store, &own_leases, number).run(Duration::from_secs(seconds));
         for seed in lab.with_role(Role::Seed) {
             assert!(!lab.stderr(seed).contains("panicked"), "{}", lab.stderr(seed));
         }
         let record = Record { writes: store.writes(), elected: elected(&mut lab) };
         println!("{}", record.summary());
-        check(&record).and_then(|()| record.check_takeover()).unwrap();
+        record.check_fencing().unwrap();
+        record.check_exclusion().unwrap();
+        record.check_takeover().unwrap();
+        assert_late_write_is_found(record);
     }));
     if let Err(failure) = outcome {
         let file = lab.keep_files().join("writes.txt");
@@ -61,6 +63,15 @@ fn run_trial(options: &[&str], check: impl Fn(&Record) -> Result<(), String>) {
         println!("the writes are in {}", file.display());
         std::panic::resume_unwind(failure);
     }
+}
+
+/// Shows that the trial can detect an overlap: it adds a write of the first leader after all others.
+fn assert_late_write_is_found(mut record: Record) {
+    let (now, refused) = (time_including_suspend(), record.refused_count());
+    let late = Write { before: now, after: now, ..record.writes[0].write.clone() };
+    store::receive(&mut record.writes, late);
+    assert_eq!(record.refused_count(), refused + 1, "the store accepts a write of a deposed leader");
+    assert!(record.check_exclusion().is_err(), "the check misses a write of a deposed leader");
 }
 
 /// Returns the leaders that the seeds have logged.

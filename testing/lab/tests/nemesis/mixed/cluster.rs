@@ -23,6 +23,12 @@ pub(super) const OPERATOR_HOST: usize = 9;
 /// What runs on each of [`MEMBER_HOSTS`].
 const MEMBERS: [Kind; 5] = [Kind::Peer, Kind::Peer, Kind::Wrapper, Kind::Wrapper, Kind::Python];
 
+/// The peer and the wrapper that ask for a lease at their join. The other peer holds none.
+const OWN_LEASE_HOSTS: [usize; 2] = [5, 6];
+
+/// The length that they ask for if the seeds have no `--lease`. Otherwise they ask for that of the seeds.
+const OWN_LEASE: &str = "2s";
+
 const HTTP_PORT: u16 = 8080;
 pub(super) const DNS_PORT: u16 = 8600;
 
@@ -72,6 +78,7 @@ pub(super) fn create_lab() -> Lab {
 /// The processes on a lab's hosts. The lab itself starts none.
 pub(super) struct Cluster<'a> {
     pub(super) lab: &'a mut Lab,
+    /// The seeds' `--lease`. With one they have no pause tolerance, and without one they have the defaults for both.
     lease: Option<&'static str>,
     /// The hosts of the current seeds.
     pub(super) seeds: Vec<usize>,
@@ -92,10 +99,6 @@ impl<'a> Cluster<'a> {
         }
         seeds.into_iter().chain(MEMBER_HOSTS).for_each(|host| cluster.start_node(host));
         cluster
-    }
-
-    pub(super) fn has_leases(&self) -> bool {
-        self.lease.is_some()
     }
 
     pub(super) fn address(&self, host: usize) -> Address {
@@ -159,13 +162,19 @@ impl<'a> Cluster<'a> {
             command.arg(program()).args(words).arg(&address).arg("--config").arg(&list);
             command.env("COTERIE_INSECURE", "true");
             command.args(["--failure-timeout", "2s", "--log-file"]).arg(self.file(host, "log"));
+            if OWN_LEASE_HOSTS.contains(&host) {
+                command.args(["--lease", self.lease.unwrap_or(OWN_LEASE)]);
+            }
         };
         let dns = SocketAddr::new(self.address(host).ip(), DNS_PORT);
         let servers = [format!("--http={}", self.http_address(host)), format!("--dns={dns}")];
         match kind_of(host) {
             Kind::Seed => {
                 add_node(command, &["seed"]);
-                command.args(servers).args(self.lease.map(|lease| format!("--lease={lease}")));
+                command.args(servers);
+                if let Some(lease) = self.lease {
+                    command.args(["--lease", lease, "--pause-tolerance=0s"]);
+                }
                 command.args(["--changes-from=anywhere", "--data-dir"]).arg(self.file(host, "data"));
             }
             Kind::Peer => {

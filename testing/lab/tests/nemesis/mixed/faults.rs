@@ -15,7 +15,7 @@ use super::observer::Observer;
 use super::record::{Act, Record};
 use crate::clients::random_duration;
 
-/// The range of the time for which a fault lasts beyond any takeover, in milliseconds. It spans the lease.
+/// The range of the time for which a fault lasts beyond any takeover, in milliseconds. It spans a short lease.
 const DURATION_MS: std::ops::Range<u64> = 300..4_000;
 
 /// The interval between two changes of the members' state during a fault.
@@ -166,9 +166,7 @@ impl<'a> Nemesis<'a> {
         let record = self.observer.record();
         record.converged.push(leader.clone());
         record.check_safety().unwrap();
-        if self.cluster.has_leases() {
-            record.check_exclusion().unwrap();
-        }
+        record.check_exclusion().unwrap();
         for (host, id) in MEMBER_HOSTS.zip(ids) {
             self.ids.entry(host).or_default().insert(id);
         }
@@ -194,10 +192,7 @@ impl<'a> Nemesis<'a> {
         match fault {
             Fault::Leader(_, harm) => {
                 self.harm(act.host, harm);
-                // Without leases, a leader that answers probes stays the leader.
-                if harm != Harm::CutOutgoing || self.cluster.has_leases() {
-                    self.wait_for_successor(act);
-                }
+                self.wait_for_successor(act);
                 self.hold();
                 self.undo(act.host, harm);
             }

@@ -20,26 +20,23 @@ mod record_tests;
 
 use std::time::Duration;
 
+use coterie_common::base::clock::time_including_suspend;
 use coterie_lab::{enter, may_make_namespaces};
 
 use super::duration_and_number;
 use cluster::Cluster;
 use faults::Nemesis;
 use observer::Observer;
-use record::Record;
+use record::{Act, Record};
 
 #[test]
-fn features_stay_safe_and_live_with_leases() {
-    run_trial(Some("2s"), Record::check_exclusion);
+fn features_stay_safe_and_live_with_short_leases() {
+    run_trial(Some("2s"));
 }
 
 #[test]
-fn features_stay_safe_and_live_without_leases() {
-    // The command of a paused wrapper keeps running, which shows that a trial can detect an overlap.
-    run_trial(None, |record| match record.check_exclusion() {
-        Ok(()) => Err("no leaders overlapped, although the cluster has no leases".to_owned()),
-        Err(_) => Ok(()),
-    });
+fn features_stay_safe_and_live_with_default_seeds() {
+    run_trial(None);
 }
 
 #[test]
@@ -56,14 +53,23 @@ fn routine_operations_list_only_the_stopped_seed() {
     });
 }
 
-/// Runs a cluster under faults. Applies the common checks and `check` to what it recorded.
-fn run_trial(lease: Option<&'static str>, check: fn(&Record) -> Result<(), String>) {
+/// Runs a cluster under faults, and checks what it recorded.
+fn run_trial(lease: Option<&'static str>) {
     let (seconds, number) = duration_and_number();
     with_cluster(lease, |cluster, observer| {
         let record = Nemesis::new(cluster, observer, number).run(Duration::from_secs(seconds));
         println!("{}", record.summary());
-        record.check_safety().and_then(|()| record.check_coverage()).and_then(|()| check(&record)).unwrap();
+        record.check_safety().and_then(|()| record.check_coverage()).unwrap();
+        record.check_exclusion().unwrap();
+        assert_late_act_is_found(record);
     });
+}
+
+/// Shows that the trial can detect an overlap: it adds an act of the first leader after all others.
+fn assert_late_act_is_found(mut record: Record) {
+    let now = time_including_suspend();
+    record.acts.push(Act { before: now, after: now, ..record.converged[0].clone() });
+    assert!(record.check_exclusion().is_err(), "the check misses an act of a deposed leader");
 }
 
 /// Starts a cluster and its observer, and passes them to `run`. Keeps the logs if that fails.

@@ -116,7 +116,7 @@ impl Record {
         if let Some(pair) = Vec::from_iter(leaders).windows(2).find(|pair| pair[0].token == pair[1].token) {
             return Err(format!("two leaders share a token: {pair:?}"));
         }
-        // Without leases, a deposed leader may act after its successor, but the nodes never agree on it again.
+        // The nodes never agree again on a leader whose successor has acted.
         for agreed in &self.converged {
             let is_higher =
                 |first: &Act| first.after < agreed.before && first.leader.token > agreed.leader.token;

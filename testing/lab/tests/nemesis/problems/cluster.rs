@@ -1,4 +1,4 @@
-//! The recommended set-up: three seeds with keys and leases, and a peer on each other host. It restarts failed processes,
+//! The recommended set-up: three seeds with keys and default times, and a peer on each other host. It restarts failed processes,
 //! as a service manager does.
 
 use std::collections::BTreeMap;
@@ -10,6 +10,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use coterie_common::Address;
+use coterie_common::base::limits::LEASE_DEFAULT;
 use coterie_lab::{ControlGroup, HostKind, HostLayout, Lab, within};
 use coterie_local_cluster::NodeProcess;
 use serde_json::Value;
@@ -38,7 +39,8 @@ pub(super) const HTTP_PORT: u16 = 8080;
 pub(super) const SERVICE_PORT: u16 = 8000;
 pub(super) const MEMBER_PORT: u16 = 7001;
 
-pub(super) const LEASE_SECONDS: u64 = 10;
+/// The seeds' default lease.
+pub(super) const LEASE_SECONDS: u64 = LEASE_DEFAULT.as_secs();
 
 /// The secret of every node's HTTP API.
 pub(super) const SECRET: &str = "0123456789abcdef0123456789abcdef";
@@ -68,7 +70,6 @@ pub(super) struct Service {
     /// The process, from a start until a stop. It may have failed.
     pub(super) process: Option<NodeProcess>,
     pub(super) is_paused: bool,
-    pub(super) omits_lease: bool,
     /// The time after which each process is killed.
     pub(super) lifetime: Option<f64>,
     started_at: f64,
@@ -150,12 +151,11 @@ impl<'a> Cluster<'a> {
         self.issue_token(host, &format!("--reusable --for={lifetime} --to=join.token"));
     }
 
-    fn node_command(&self, host: usize, omits_lease: bool) -> Command {
+    fn node_command(&self, host: usize) -> Command {
         let common = format!("{} {CONFIG} --log-file=none --http={HTTP_PORT}", self.address(host));
         if SEEDS.contains(&host) {
-            let lease = if omits_lease { String::new() } else { format!("--lease={LEASE_SECONDS}s") };
             let options = "--data-dir=data --changes-from=anywhere --http-read-token=http.token";
-            return self.coterie(host, &format!("seed {common} {} {options} {lease}", self.key_option(host)));
+            return self.coterie(host, &format!("seed {common} {} {options}", self.key_option(host)));
         }
         let options = "--token-file=join.token --http-token=http.token --socket=peer.sock --state-dir=state";
         let tags = format!("--tag=name={},zone={}", HOSTS[host], ["a", "b", "c"][host % 3]);
@@ -169,7 +169,7 @@ impl<'a> Cluster<'a> {
 
     fn spawn(&self, host: usize, program: Program, service: &mut Service) {
         let mut command = match program {
-            Program::Node => self.node_command(host, service.omits_lease),
+            Program::Node => self.node_command(host),
             Program::Worker => worker::command(self.lab, host),
             Program::Busy => {
                 let mut command = command_on(self.lab, host, "sh");

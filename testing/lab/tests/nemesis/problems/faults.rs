@@ -43,7 +43,6 @@ enum Harm {
     RestartWithoutLargePackets,
     /// The host's processes share a small CPU quota with a busy program.
     Throttle,
-    OmitLease,
     DeleteData,
     /// Creates a file with this text, which the worker's application reads.
     Misbehave(&'static str, &'static str),
@@ -65,7 +64,7 @@ const FAIL: Harm = Harm::Misbehave(FAIL_FILE, "0");
 /// This takes longer than the 5 s within which a plain release counts as a failure.
 const FAIL_SLOWLY: Harm = Harm::Misbehave(FAIL_FILE, "6");
 
-const KINDS: [Kind; 36] = [
+const KINDS: [Kind; 34] = [
     ("seed-kill", Harm::Kill, &[&SEEDS]),
     ("seed-pause", Harm::Pause, &[&SEEDS]),
     ("seed-cut", Harm::Cut, &[&SEEDS]),
@@ -82,8 +81,6 @@ const KINDS: [Kind; 36] = [
     ("worker-cpu-quota", Harm::Throttle, &[&WORKERS]),
     ("two-seeds-kill", Harm::Kill, &[&SEEDS, &SEEDS]),
     ("seeds-cut-apart", Harm::CutApart, &[&SEEDS, &SEEDS]),
-    ("seed-no-lease", Harm::OmitLease, &[&SEEDS]),
-    ("two-seeds-no-lease", Harm::OmitLease, &[&SEEDS, &SEEDS]),
     ("seed-data-deleted", Harm::DeleteData, &[&SEEDS]),
     ("firewall-one-seed", Harm::Firewall, &[&WORKERS, &SEEDS]),
     ("firewall-two-seeds", Harm::Firewall, &[&WORKERS, &SEEDS, &SEEDS]),
@@ -243,12 +240,6 @@ fn set_harm(cluster: &Cluster<'_>, harm: Harm, host: usize, is_on: bool) {
             group.limit(None, QUOTA_PERIOD).unwrap();
             cluster.kill(host, Program::Busy);
             assert!(group.throttled_periods() > Some(0), "the quota has not throttled {}", HOSTS[host]);
-        }
-        (Harm::OmitLease, _) => {
-            cluster.with(host, Program::Node, |it| it.omits_lease = is_on);
-            cluster.restart(host, Program::Node);
-            // Another fault can keep the seed from becoming ready.
-            holds_within(15.0, || cluster.is_ready(host));
         }
         (Harm::DeleteData, _) => {
             cluster.kill(host, Program::Node);

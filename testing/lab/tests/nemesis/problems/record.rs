@@ -34,7 +34,7 @@ pub(super) const USUAL_END: f64 = 130.0;
 const STALL: f64 = 0.8;
 
 /// The problems that stop all work.
-const SEED_OUTAGES: [&str; 3] = ["no_seed", "no_quorum", "no_leases"];
+const SEED_OUTAGES: [&str; 2] = ["no_seed", "no_quorum"];
 
 /// A period in which one host worked on one unit without a break.
 #[derive(Clone, Debug, Serialize, Deserialize)]

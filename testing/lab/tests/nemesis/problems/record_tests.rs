@@ -86,8 +86,18 @@ fn loss_must_be_listed_steadily_after_30_seconds() {
     }
     let lost = || with_break("jobs/2", 10, 60);
     lost().listing(BLOCKED, 40..60).expect(&[]);
-    lost().listing("outage no_leases", 40..60).expect(&[]);
+    lost().listing("outage no_quorum", 40..60).expect(&[]);
     lost().listing(BLOCKED, (40..60).step_by(2)).expect(&["10 of 20"]);
+}
+
+#[test]
+fn outage_of_the_seeds_covers_every_loss() {
+    let mut record = with_break("jobs/2", 10, 60).listing("outage no_quorum", 40..60);
+    record.spans.iter_mut().find(|it| it.unit == "scheduler").unwrap().end = 10.0;
+    record.spans.push(span("scheduler", 2, 60, END));
+    record.expect(&[]);
+    record.samples.iter_mut().for_each(|it| it.problems.clear());
+    record.expect(&["scheduler had no work", "jobs had no work"]);
 }
 
 #[test]
@@ -163,8 +173,4 @@ fn recorded_misses_are_found() {
     load(include_str!("recorded/work-fails-slowly.json")).expect(&["jobs had no work"]);
     let misses = ["seed-1 was called", "seed-1 was not", "seed-3 was called", "seed-3 was not"];
     load(include_str!("recorded/firewall-one-seed.json")).expect(&misses);
-    let mut record = load(include_str!("recorded/two-seeds-no-lease.json"));
-    record.expect(&[]);
-    record.samples.iter_mut().for_each(|it| it.problems.clear());
-    record.expect(&["scheduler had no work", "jobs had no work"]);
 }

@@ -24,7 +24,8 @@ use crate::harness::StoreSocket;
 /// The time limit for each stage of the start. Like the other times here, it is in seconds.
 const START_MAX: f64 = 90.0;
 
-/// Work goes on for up to a lease after a fault starts, and its loss is due [`LOSS`] later.
+/// Work goes on for up to a lease after a fault starts, and its loss is due [`LOSS`] later. A member that can still ping
+/// the seeds first uses up its pause tolerance, which [`EXTENSION_MAX`] covers.
 const FAULT: f64 = 45.0;
 
 /// The fault lasts up to this much longer, until each loss has been due for [`DUE`].

@@ -21,9 +21,6 @@ use crate::clients::random_duration;
 /// The range of the time for which a fault lasts beyond any takeover, in milliseconds.
 const DURATION_MS: std::ops::Range<u64> = 100..1_000;
 
-/// The lease of a cluster that has leases.
-pub(super) const LEASE: Duration = Duration::from_secs(2);
-
 /// The time for which every shard must keep its owner, so that the group counts as balanced.
 const STABLE_TIME: Duration = Duration::from_millis(300);
 
@@ -112,7 +109,10 @@ const FAULTS: [Fault; 14] = [
 pub(super) struct Nemesis<'a> {
     lab: &'a mut Lab,
     store: &'a mut Store,
-    has_leases: bool,
+    /// The seeds' lease.
+    lease: Duration,
+    /// The lease that each worker asks for at its join, by host.
+    own_leases: BTreeMap<usize, Option<Duration>>,
     /// The workers by host.
     workers: BTreeMap<usize, (Kind, NodeProcess)>,
     /// The faults that may have removed each worker since its start, by host.
@@ -126,14 +126,25 @@ pub(super) struct Nemesis<'a> {
 
 impl<'a> Nemesis<'a> {
     /// Starts the seeds and the workers.
-    pub(super) fn start(lab: &'a mut Lab, store: &'a mut Store, has_leases: bool, number: u64) -> Self {
+    pub(super) fn start(
+        lab: &'a mut Lab,
+        store: &'a mut Store,
+        lease: Duration,
+        own_leases: &[Option<Duration>],
+        number: u64,
+    ) -> Self {
         lab.with_role(Role::Seed).into_iter().for_each(|seed| lab.start(seed).expect("the seed starts"));
+        let own_leases: BTreeMap<usize, Option<Duration>> =
+            lab.with_role(Role::Peer).into_iter().zip(own_leases.iter().copied()).collect();
         let hosts = lab.with_role(Role::Peer).into_iter().zip(KINDS);
-        let workers = hosts.map(|(host, kind)| (host, (kind, worker::start(lab, host, kind)))).collect();
+        let workers = hosts
+            .map(|(host, kind)| (host, (kind, worker::start(lab, host, kind, own_leases[&host]))))
+            .collect();
         Nemesis {
             lab,
             store,
-            has_leases,
+            lease,
+            own_leases,
             workers,
             removals: BTreeMap::new(),
             pauses_end: Duration::ZERO,
@@ -159,10 +170,7 @@ impl<'a> Nemesis<'a> {
                 }
             }
             if time_including_suspend() >= end {
-                return assert_eq!(
-                    self.has_seen_mark, self.has_leases,
-                    "the seeds mark members only with leases"
-                );
+                return assert!(self.has_seen_mark, "the seeds marked no process of a crash loop");
             }
         }
     }
@@ -267,8 +275,7 @@ impl<'a> Nemesis<'a> {
             }
             Fault::CutOutgoing => {
                 seeds.iter().for_each(|seed| self.lab.cut_outgoing(host, *seed).unwrap());
-                // Without leases, the worker stays a member and keeps its shards.
-                if self.has_leases { self.hold_until_takeover(host) } else { self.hold() }
+                self.hold_until_takeover(host);
             }
             Fault::Drain => self.hand_over(host, "drain"),
             Fault::Withdraw => self.hand_over(host, "withdraw"),
@@ -322,17 +329,15 @@ impl<'a> Nemesis<'a> {
     fn crash_loop(&mut self, host: usize) {
         // The previous fault can let a lease lapse after the shards looked balanced. Its worker is then no candidate
         // for a while, so each share is larger.
-        if self.has_leases {
-            self.store.collect(LEASE);
-            self.wait_for_balance();
-        }
+        self.store.collect(self.lease);
+        self.wait_for_balance();
         let (kind, usual) = (self.workers[&host].0, self.lab.hosts[host].address);
         let mut addresses = vec![usual];
         for start in 1..=CRASH_LOOP_STARTS {
             self.kill_and_await_detection(host, &addresses);
             let address = Address::new(usual.ip(), usual.port() + 100 * start);
             addresses.push(address);
-            *self.process(host) = worker::start_at(self.lab, host, kind, address);
+            *self.process(host) = worker::start_at(self.lab, host, kind, self.own_leases[&host], address);
             self.watch_share(&addresses, |group| group.has_candidate(address));
             let end = time_including_suspend() + CRASH_LOOP_RUN_TIME;
             self.watch_share(&addresses, |_| time_including_suspend() >= end);
@@ -380,7 +385,7 @@ impl<'a> Nemesis<'a> {
 
     fn restart_worker(&mut self, host: usize) {
         self.removals.remove(&host);
-        *self.process(host) = worker::start(self.lab, host, self.workers[&host].0);
+        *self.process(host) = worker::start(self.lab, host, self.workers[&host].0, self.own_leases[&host]);
     }
 
     fn order(&self, host: usize, order: &str) {

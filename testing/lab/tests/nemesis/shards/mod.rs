@@ -13,47 +13,57 @@ mod worker;
 use std::time::Duration;
 
 use coterie_common::Role;
+use coterie_common::base::limits::LEASE_DEFAULT;
 use coterie_lab::{HostKind, HostLayout, Lab, may_make_namespaces};
 
 use super::{common, duration_and_number};
-use faults::{LEASE, Nemesis};
-use record::Record;
+use faults::Nemesis;
 use store::Store;
+use worker::KINDS;
 
 /// The number of shards. The workers cannot divide it evenly.
 const SHARDS: u32 = 10;
 
+const SHORT_LEASE: Duration = Duration::from_secs(2);
+
+/// One worker of each language has a short lease of its own. The others have no lease option, and nor do the seeds.
 #[test]
-fn tokens_fence_old_owners_without_leases() {
-    // An owner that is cut off cannot know of its successor, so the store must have needed the token.
-    run_trial(&[], |record| match record.check_exclusion() {
-        Err(_) if record.refused_count() > 0 => Ok(()),
-        _ => Err("no former owner tried to write after its successor".to_owned()),
-    });
+fn owners_never_overlap_with_default_seeds() {
+    run_trial(None, [None, Some(SHORT_LEASE), Some(SHORT_LEASE), None]);
 }
 
 #[test]
-fn owners_never_overlap_with_leases() {
-    run_trial(&["--lease", &format!("{LEASE:?}")], Record::check_exclusion);
+fn owners_never_overlap_with_short_leases() {
+    run_trial(Some(SHORT_LEASE), [None; KINDS.len()]);
 }
 
-/// Runs a cluster whose seeds have `options` under faults. Applies the common checks and `check` to its record.
-fn run_trial(options: &[&str], check: fn(&Record) -> Result<(), String>) {
+/// Runs a cluster under faults, and checks its record. Its seeds have `lease`, and its workers `own_leases`.
+fn run_trial(lease: Option<Duration>, own_leases: [Option<Duration>; KINDS.len()]) {
     assert!(may_make_namespaces(), "network namespaces require root");
     let (seconds, number) = duration_and_number();
-    let seed_args = options.iter().map(|option| (*option).to_owned()).collect();
-    let layout = HostLayout { seeds: 3, peers: worker::KINDS.len(), seed_args, peer_args: Vec::new() };
+    let seed_args = lease.iter().map(|time| format!("--lease={time:?}")).collect();
+    let layout = HostLayout { seeds: 3, peers: KINDS.len(), seed_args, peer_args: Vec::new() };
     let kind = HostKind::Namespaces { program: common::program() };
     let mut lab = Lab::new(kind, &layout).expect("the hosts are created");
     let mut store = Store::start(lab.path());
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        Nemesis::start(&mut lab, &mut store, !options.is_empty(), number).run(Duration::from_secs(seconds));
+        Nemesis::start(&mut lab, &mut store, lease.unwrap_or(LEASE_DEFAULT), &own_leases, number)
+            .run(Duration::from_secs(seconds));
         for seed in lab.with_role(Role::Seed) {
             assert!(!lab.stderr(seed).contains("panicked"), "{}", lab.stderr(seed));
         }
         let record = store.collect(Duration::ZERO);
         println!("{}", record.summary());
-        record.check_tokens().and_then(|()| record.check_releases()).and_then(|()| check(record)).unwrap();
+        record.check_tokens().unwrap();
+        record.check_releases().unwrap();
+        record.check_exclusion().unwrap();
+        let altered = record.with_late_write();
+        assert_eq!(
+            altered.refused_count(),
+            record.refused_count() + 1,
+            "the store accepts a former owner's write"
+        );
+        assert!(altered.check_exclusion().is_err(), "the check misses a former owner's write");
     }));
     if let Err(failure) = outcome {
         let file = lab.keep_files().join("writes.txt");

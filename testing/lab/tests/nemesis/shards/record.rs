@@ -54,7 +54,7 @@ struct Tenure<'a> {
 }
 
 /// The record of one trial.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Record {
     /// The writes in the order of their arrival, each with whether the store accepted it.
     writes: Vec<(Write, bool)>,
@@ -103,6 +103,15 @@ impl Record {
         self.writes.iter().filter(|(_, is_accepted)| !is_accepted).count()
     }
 
+    /// Returns a copy in which a former owner writes after its successor. It shows that a trial can detect an overlap.
+    pub(super) fn with_late_write(&self) -> Self {
+        let (old, new) = *self.pairs().first().expect("a shard has moved");
+        let at = new.first.after + 1;
+        let mut altered = self.clone();
+        altered.receive(Write { before: at, after: at, ..old.last.clone() });
+        altered
+    }
+
     pub(super) fn summary(&self) -> String {
         let tenures = self.tenures();
         let released = tenures.iter().filter(|tenure| tenure.last.releases).count();
@@ -111,7 +120,7 @@ impl Record {
     }
 
     /// Checks that each tenure of a shard has its own token, which exceeds that of every tenure that is certainly
-    /// earlier. Without leases, a paused worker may take a shard after its successor has, so the start alone proves nothing.
+    /// earlier. A paused worker may read the clock after its successor has, so the start alone proves nothing.
     pub(super) fn check_tokens(&self) -> Result<(), String> {
         for (Tenure { first: lower, .. }, Tenure { first: higher, .. }) in self.pairs() {
             let was_taken_later = lower.worker == higher.worker && lower.taken_at > higher.taken_at;

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import json
 import logging
+import os
 import socket
 import sys
 import threading
@@ -20,6 +21,8 @@ WORK_TIME = 0.02
 ORDER_INTERVAL = 0.05
 
 kind, name, address, shard_count, seed_list, store_path, order_path, failure_path = sys.argv[1:]
+lease_ms = os.environ.get("COTERIE_NEMESIS_LEASE_MS")
+lease = int(lease_ms) / 1000 if lease_ms else None
 store = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
 
 
@@ -63,7 +66,7 @@ def run_threads():
             time.sleep(ORDER_INTERVAL)
         return current
 
-    with coterie.join(address, seeds=Path(seed_list), tags={"name": name}) as member:
+    with coterie.join(address, seeds=Path(seed_list), tags={"name": name}, lease=lease) as member:
         while True:
             joined_at = now()
             candidacy = member.shard_group("jobs", int(shard_count)).join()
@@ -97,7 +100,7 @@ async def run_asyncio():
             await asyncio.sleep(ORDER_INTERVAL)
         return current
 
-    async with await coterie.aio.join(address, seeds=Path(seed_list), tags={"name": name}) as member:
+    async with await coterie.aio.join(address, seeds=Path(seed_list), tags={"name": name}, lease=lease) as member:
         while True:
             joined_at = now()
             candidacy = await member.shard_group("jobs", int(shard_count)).join()

@@ -23,6 +23,9 @@ const NAME: &str = "COTERIE_NEMESIS_WORKER";
 const ADDRESS: &str = "COTERIE_NEMESIS_ADDRESS";
 const DIRECTORY: &str = "COTERIE_NEMESIS_DIRECTORY";
 
+/// The variable with the own lease of a Rust or Python worker in milliseconds, if it has one.
+const LEASE_MS: &str = "COTERIE_NEMESIS_LEASE_MS";
+
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nemesis/shards/worker.py");
 const PYTHON_CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/python");
 
@@ -43,13 +46,19 @@ pub(super) enum Kind {
 /// The workers of a trial.
 pub(super) const KINDS: [Kind; 4] = [Kind::Rust, Kind::Rust, Kind::PythonThreads, Kind::PythonAsyncio];
 
-/// Starts a worker on a host of the lab.
-pub(super) fn start(lab: &Lab, host: usize, kind: Kind) -> NodeProcess {
-    start_at(lab, host, kind, lab.hosts[host].address)
+/// Starts a worker on a host of the lab. Without `own_lease`, its candidacy asks for the seeds' length.
+pub(super) fn start(lab: &Lab, host: usize, kind: Kind, own_lease: Option<Duration>) -> NodeProcess {
+    start_at(lab, host, kind, own_lease, lab.hosts[host].address)
 }
 
 /// Starts a worker that listens at `address`. Its name is always the usual address of its host.
-pub(super) fn start_at(lab: &Lab, host: usize, kind: Kind, address: Address) -> NodeProcess {
+pub(super) fn start_at(
+    lab: &Lab,
+    host: usize,
+    kind: Kind,
+    own_lease: Option<Duration>,
+    address: Address,
+) -> NodeProcess {
     let (name, address, directory) = (lab.hosts[host].address.to_string(), address.to_string(), lab.path());
     let mut command = match kind {
         Kind::Rust => test_on(lab, host, "shards::worker::worker_process"),
@@ -63,6 +72,7 @@ pub(super) fn start_at(lab: &Lab, host: usize, kind: Kind, address: Address) -> 
             .args([order_path(directory, &name), failure_path(directory, &name)])
             .env("PYTHONPATH", PYTHON_CLIENT),
     };
+    command.envs(own_lease.map(|time| (LEASE_MS, time.as_millis().to_string())));
     let output = File::options().create(true).append(true).open(output_path(lab, host)).unwrap();
     NodeProcess::spawn(command.stdout(Stdio::null()).stderr(output)).expect("the worker starts")
 }
@@ -114,7 +124,10 @@ impl Worker {
     async fn run(&self) {
         let log = self.directory.join(format!("worker-{}.log", self.name)).display().to_string();
         let join = coterie::join(self.address.clone()).seed_list(seed_list_path(&self.directory));
-        let join = join.tag("name", &self.name);
+        let mut join = join.tag("name", &self.name);
+        if let Ok(millis) = std::env::var(LEASE_MS) {
+            join = join.lease(Duration::from_millis(millis.parse().unwrap()));
+        }
         let member = join.log_file(log).timeout(Duration::from_secs(600)).await.expect("the worker joins");
         loop {
             let joined_at = now();
