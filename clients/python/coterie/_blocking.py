@@ -44,8 +44,10 @@ def join(
             is a `Path`, the default is the file `join.token` beside it.
         timeout: The time limit in seconds. Without it, the call retries until the seeds are available.
         tags: The member's first tags.
-        leases: Whether the member asks for a lease as it joins. Otherwise its first campaign, candidacy or `is_active` asks.
-        lease: Like `leases`, but for a lease of at most these seconds, from 0.2 to 60. A dead host's work moves after that time.
+        leases: Whether the member asks for a lease as it joins. Otherwise its first campaign, candidacy or
+            `is_active` asks.
+        lease: Like `leases`, but for a lease of at most these seconds, from 0.2 to 60. A dead host's work moves
+            after that time.
         fast_detection: Has no effect. The cluster always detects the member's failure as fast as that of a peer.
         hand_over_timeout: The seconds that a leave waits for the release of the member's shards.
         pause_tolerance: The seconds, up to 60, for which the member may be silent. By default the seeds decide.

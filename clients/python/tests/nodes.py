@@ -14,7 +14,7 @@ ROOT = Path(__file__).resolve().parents[3]
 PROGRAM = os.path.abspath(os.environ.get("COTERIE_TESTED_PROGRAM") or ROOT / "target/debug/coterie")
 DEADLINE = 30.0
 # .ci/full also tests with the nodes of the last release, whose seeds grant leases only with `--lease`.
-IS_LAST_RELEASE = PROGRAM == os.environ.get("COTERIE_PROGRAM_64252871")
+IS_LAST_RELEASE = os.environ.get("COTERIE_PROGRAM_64252871") == PROGRAM
 
 
 class Nodes:

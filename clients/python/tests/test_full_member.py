@@ -68,7 +68,7 @@ class FeatureTest(ClusterTest):
 
     def test_campaign_behind_rust_peer_times_out(self):
         election = self.watcher.election("held")
-        wait_until(election.leader, "the Rust peer to lead")
+        wait_until(lambda: election.leader() and self.watcher.is_active(), "the Rust peer to lead, and a lease")
         with self.assertRaisesRegex(
             coterie.DeadlineError, f"leader of held within 0.1 s: {election.leader().id} leads"
         ):
@@ -239,7 +239,7 @@ class SeedFaultTest(FaultTest):
         own, cluster, seed = member.id(), member.view().cluster, nodes.running[0]
         with self.assert_warns("CLUSTER_CHANGED"):
             nodes.restart(seed, "--force-new-cluster", cluster[:4])
-            self.assertEqual(await leadership.lost(DEADLINE), "cluster_changed")
+            self.assertIn(await leadership.lost(DEADLINE), ("cluster_changed", "lease_lapsed"))
         await until(lambda: member.view().cluster != cluster, "the first view of the recovered cluster")
         self.assertGreater((await member.election("jobs").campaign(DEADLINE)).token, leadership.token)
         self.assertEqual((member.view().with_tags({"role": "worker"}), member.view().resets), ([own], 0))

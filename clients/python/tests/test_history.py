@@ -3,7 +3,7 @@
 import asyncio
 import shutil
 
-from nodes import DEADLINE
+from nodes import DEADLINE, IS_LAST_RELEASE
 from support import FaultTest, own_id, until, wait_until, within_deadline
 
 import coterie
@@ -53,11 +53,12 @@ class RestoreTest(FaultTest):
         await until(lambda: member.view().epoch >= epoch, "the joins to appear in the view")
         await asyncio.gather(*(other.leave() for other in others))
 
-    async def expect_reset(self, nodes, member, change_directory):
+    async def expect_reset(self, nodes, member, change_directory, goes_back=True):
         before, changes = member.view(), member.changes()
         with self.assert_warns("EPOCHS_RESET|CLUSTER_CHANGED"):
             self.restart(nodes, change_directory)
-            await until(lambda: member.view().epoch < before.epoch, "the epoch to go back")
+            await until(lambda: member.view().resets, "the reset")
+        self.assertEqual(member.view().epoch < before.epoch, goes_back)
         self.assertEqual((before.resets, member.view().resets), (0, 1))
         while (change := await within_deadline(anext(changes))).member.address != member.address:
             pass
@@ -88,4 +89,5 @@ class RestoreTest(FaultTest):
         nodes = self.nodes(1, is_secure=True)
         member = await self.join(nodes.seeds, token=nodes.token)
         await self.advance_epoch(nodes, member, nodes.token)
-        await self.expect_reset(nodes, member, shutil.rmtree)
+        # A new cluster starts its epochs at the time. One of the last release starts at 0.
+        await self.expect_reset(nodes, member, shutil.rmtree, goes_back=IS_LAST_RELEASE)

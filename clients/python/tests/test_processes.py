@@ -3,7 +3,7 @@
 import signal
 
 from nodes import DEADLINE, ROOT
-from support import ClusterTest
+from support import ClusterTest, wait_until
 
 import coterie
 
@@ -115,6 +115,7 @@ class ProcessTest(ClusterTest):
         worker = self.scenario("drops_its_handles")
         member = worker.read()["id"]
         worker.read()
+        wait_until(self.watcher.is_active, "a lease")
         with self.assertRaisesRegex(coterie.DeadlineError, f"{member} leads"):
             self.watcher.election("dropped").campaign(timeout=1)
         with self.watcher.shard_group("dropped", 1).watch(DEADLINE) as watch:

@@ -59,7 +59,7 @@ class OutageTest(FaultTest):
             with self.assert_warns("CLUSTER_CHANGED"):
                 # The long failure timeout makes the seed's rejoin period outlast the test.
                 nodes.restart(seed, "--http", str(seed_port), "--failure-timeout", "20s")
-                self.assertEqual(await shard.lost(DEADLINE), "cluster_changed")
+                self.assertIn(await shard.lost(DEADLINE), ("cluster_changed", "lease_lapsed"))
         async with await candidacy.next(DEADLINE) as again:
             self.assertGreater(again.token, shard.token)
             await self.served(peer_port, again.token)

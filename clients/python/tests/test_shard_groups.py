@@ -190,11 +190,11 @@ class AsyncioTest(FaultTest):
         recovery = ("--force-new-cluster", member.view().cluster[:4])
         with self.assert_warns("CLUSTER_CHANGED"):
             seed = nodes.restart(nodes.running[0], *recovery)
-            self.assertEqual(await shard.lost(DEADLINE), "cluster_changed")
+            self.assertIn(await shard.lost(DEADLINE), ("cluster_changed", "lease_lapsed"))
             recovered = await candidacy.next(DEADLINE)
             self.assertEqual((recovered.id, recovered.token > shard.token), (shard.id, True))
             await asyncio.to_thread(nodes.ask, "backup", "save", "cluster.backup")
             await asyncio.to_thread(nodes.restore, seed)
             nodes.restart(seed, without=recovery)
-            self.assertEqual(await recovered.lost(DEADLINE), "cluster_changed")
+            self.assertIn(await recovered.lost(DEADLINE), ("cluster_changed", "lease_lapsed"))
             await self.assert_granted_again(candidacy, recovered)

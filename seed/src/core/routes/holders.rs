@@ -32,7 +32,7 @@ impl Seed {
                 self.sessions.send(&mut self.cx, id, SessionMessage::Holder(list));
             }
             HolderMessage::Request { .. } | HolderMessage::List(_) => {
-                self.cx.count(Counter::FramesOutOfPlace)
+                self.cx.count(Counter::FramesOutOfPlace);
             }
         }
     }
@@ -53,7 +53,7 @@ impl Seed {
         self.voter.leases.record_request(member);
         match self.leadership.leader() {
             Some(leader) if leader == self.leadership.me() => {
-                self.handle_holder_request(leader, member, time)
+                self.handle_holder_request(leader, member, time);
             }
             Some(leader) => self.cx.send_to_seed(leader, MeshMessage::HolderRequest { member, time }),
             None => {}

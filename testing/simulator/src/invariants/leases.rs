@@ -44,6 +44,12 @@ impl Leases {
     }
 }
 
+/// Returns whether the log says that `member` may hold a lease. Older copies of all directories can lack its entry as a
+/// holder, or the upgrade that has started the cluster's leases.
+fn is_recorded_holder(member: MemberId, truth: &Truth) -> bool {
+    truth.registry().lease_limit(member).is_some() && !truth.registry().lease().is_zero()
+}
+
 impl Invariant for Leases {
     fn name(&self) -> &'static str {
         "leases"
@@ -51,9 +57,7 @@ impl Invariant for Leases {
 
     fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match observed {
-            // Older copies of all directories may not know that a member has become a holder.
-            Observed::Active { member, .. }
-                if self.is_restored && truth.registry().lease_limit(*member).is_none() => {}
+            Observed::Active { member, .. } if self.is_restored && !is_recorded_holder(*member, truth) => {}
             Observed::Active { member, until } => {
                 self.active.insert(*member, *until);
                 if *until > now && self.removed.contains(member) {
@@ -85,7 +89,7 @@ impl Invariant for Leases {
                 self.removed.retain(|member| truth.removal_of(*member).is_some());
                 if matches!(observed, Observed::SeedsRestored { .. }) {
                     self.is_restored = true;
-                    self.active.retain(|member, _| truth.registry().lease_limit(*member).is_some());
+                    self.active.retain(|member, _| is_recorded_holder(*member, truth));
                 }
             }
             _ => {}
@@ -93,7 +97,11 @@ impl Invariant for Leases {
         Ok(())
     }
 
-    fn find_unconverged(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
+    fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
+        // The seeds of a cluster of version 8 grant no leases without `--lease`.
+        if !truth.registry().names_holders() && truth.registry().lease().is_zero() {
+            return None;
+        }
         let without = processes.peers.iter().find(|(_, core)| core.is_some_and(Peer::lacks_lease));
         without.map(|(address, _)| format!("{address} is a member but has no lease"))
     }

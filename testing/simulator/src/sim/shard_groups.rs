@@ -288,11 +288,10 @@ impl Simulation {
     // ---- injected bugs ----
 
     fn tamper_with_candidacy(&mut self, id: CandidacyId, event: &mut CandidacyEvent) {
-        match (self.plan.injected_bug, event) {
-            (Some(InjectedBug::RebalancesReleaseAll), CandidacyEvent::ReleaseRequested(shards)) => {
-                shards.extend(self.workers.candidacy(id).iter().flat_map(|it| it.kept.keys()));
-            }
-            _ => {}
+        if let (Some(InjectedBug::RebalancesReleaseAll), CandidacyEvent::ReleaseRequested(shards)) =
+            (self.plan.injected_bug, event)
+        {
+            shards.extend(self.workers.candidacy(id).iter().flat_map(|it| it.kept.keys()));
         }
     }
 }
