@@ -68,9 +68,8 @@ pub(super) fn members_table(fixture: &mut Fixture, name: &str) {
             Protocol::Json => "versions=json release=json".to_owned(),
         };
         let draining = if member.is_draining { " draining" } else { "" };
-        // The upgrade has made the fixture's own members holders. A later member is one if it campaigns.
-        let is_holder = matches!(member.name, Some("web" | "drained" | "older")) || member.leads.is_some();
-        let lease = if is_holder { format!(" lease={LEASE}") } else { String::new() };
+        // The upgrade has made every member a holder.
+        let lease = format!(" lease={LEASE}");
         format!(
             "{address} incarnation={incarnation} degree=* {versions}{lease}{draining}{}",
             member.tags_text()

@@ -60,7 +60,7 @@ impl Mixed {
 
     /// Returns the lease of the member at `address`, or `None` if that member is no holder.
     fn lease_of(&self, address: Address) -> Option<Duration> {
-        let member = self.listed(address).unwrap_or_else(|| panic!("{address} is no member"));
+        let member = self.listed(address).unwrap_or_else(|| panic!("{address} is not a member"));
         member["lease_ms"].as_u64().map(Duration::from_millis)
     }
 

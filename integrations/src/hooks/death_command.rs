@@ -34,6 +34,10 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 /// The pause before a retry. The value is an estimate.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// How many successive reads of a peer must fail before it reports that. After a pause that has outlasted its sessions, a
+/// peer on a busy host needs seconds to reconnect and rejoin.
+const FAILED_READS_BEFORE_REPORT: u32 = 10;
+
 /// The longest pause before another write of a checkpoint that has failed.
 const SAVE_RETRY_MAX: Duration = Duration::from_secs(30);
 
@@ -93,6 +97,7 @@ impl DeathCommand {
     ) {
         let hook = Hook::new("--on-death", &self.command);
         let (mut seen, mut save_retries) = (None, Backoff::new(RETRY_AFTER, SAVE_RETRY_MAX));
+        let mut failed_reads = 0_u32;
         loop {
             let latest = known.borrow_and_update().without_saved();
             // Fencing must not wait for the members to rejoin.
@@ -110,9 +115,10 @@ impl DeathCommand {
             health.record(&Hook::new("--on-death-file", ""), &self.saved);
             let result = result.map_err(|reason| format!("{reason}; later deaths stay queued"));
             // A removed peer whose token has expired may not read until it has rejoined. That is no failure of the hook.
-            // The peer may learn of its removal only after the failed read, so the report waits for the pause.
+            // The peer may learn of its removal only after the failed read, so the report waits for further failures.
             let has_read_failed = result.is_err() && !std::mem::take(&mut self.has_command_failed);
             let own = node.member_address().filter(|_| has_read_failed && latest.view().epoch != Epoch(0));
+            failed_reads = if own.is_some() { failed_reads.saturating_add(1) } else { 0 };
             if own.is_none() {
                 health.record(&hook, &result);
             }
@@ -126,7 +132,8 @@ impl DeathCommand {
                 return;
             } else {
                 sleep(RETRY_AFTER).await;
-                if let Some(own) = own.and_then(|address| latest.view().at(address))
+                if failed_reads >= FAILED_READS_BEFORE_REPORT
+                    && let Some(own) = own.and_then(|address| latest.view().at(address))
                     && known.borrow().view().get(own.id).is_some()
                 {
                     health.record(&hook, &result);
