@@ -160,7 +160,8 @@ def time_removal(cluster: Cluster) -> float:
     """Returns the seconds from the kill of a peer until the last other node logs its death."""
     port = cluster.programs.port()
     with ExitStack() as stack:
-        victim = cluster.add_member(stack, "victim", cluster.programs.program, "peer", HOST, port)
+        command = (cluster.programs.program, "peer", HOST, port, "--token-file", "join.token")
+        victim = cluster.add_member(stack, "victim", *command)
         cluster.wait_for_quiet()
         began = time.time()
         victim.kill()
