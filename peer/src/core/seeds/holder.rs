@@ -1,6 +1,6 @@
-//! This peer's wish for a lease, and the warnings about a lease that is missing or too short.
+//! This peer's request for a lease, and the warnings about a lease that is missing or too short.
 //!
-//! The wish lasts as long as the process. The peer repeats it on each session, so it also holds after a rejoin.
+//! The peer keeps the request until its process ends. It sends it on each new session, including after a rejoin.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl SeedSessions {
         }
     }
 
-    /// Sends the wish to `seed` and makes a ping due, if that seed needs the wish and lacks it.
+    /// Sends the lease request to `seed` and schedules a ping, once per session and only from cluster version 9.
     pub(super) fn request_lease(&mut self, cx: &mut Context, seed: SeedSlot) {
         let slot = self.slots.get_mut(seed);
         if let (Some(time), SessionState::Up { pinged, .. }) = (self.wanted_lease, &mut slot.state)

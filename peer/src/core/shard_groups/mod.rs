@@ -4,8 +4,8 @@
 //! It holds the shard until the application releases it, or until an *interruption* ends that number. An interrupted
 //! candidacy starts again under a new number, so no earlier grant can start work.
 //!
-//! A number lives within one unbroken lease. The seeds end a candidacy only while its member has no lease,
-//! so a stale topic never names a current number wrongly.
+//! A candidacy's number is valid only until the lease lapses. The seeds end a candidacy only while its member has no
+//! lease, so a stale topic never names a current number wrongly.
 //!
 //! `lost_work` delays the update that follows a loss. `pauses` decides when the work on a shard is failing. The peer then
 //! *declines* the shard, so that the seeds lend it to another candidate, and starts no work on it until the pause ends.

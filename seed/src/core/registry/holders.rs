@@ -1,8 +1,8 @@
 //! The members that hold leases, and the length of a lease.
 //!
-//! A seed grants a lease only to a recorded *holder*, and never a longer one than the record allows. A seed that has
-//! forgotten its grants therefore knows for whom it must wait, and for how long. The record lasts as long as the
-//! incarnation, so no member ever gives a lease back.
+//! A seed grants a lease only to a recorded *holder*, and never a longer one than the record allows. A seed keeps its
+//! grants only in memory. After a restart, it reads from the records which members may hold a lease, and how long it must
+//! wait. The registry keeps a record until it removes the member.
 //!
 //! Below cluster version 9 the log names no holders. A seed with `--lease` then grants a lease to every member.
 
