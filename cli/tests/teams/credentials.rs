@@ -136,6 +136,8 @@ struct Table {
     /// Whether a recovery or a restore has removed the second seed. One command then stands for all reads, and one
     /// route for each right.
     is_successor: bool,
+    /// Whether one command and one route stand for each right.
+    is_sample: bool,
 }
 
 impl Table {
@@ -205,7 +207,7 @@ impl Table {
                 own.split(' ').chain(options.clone()).map(str::to_owned).collect();
             cluster.add_peer();
         }
-        Table { cluster, laptop, is_successor: false }
+        Table { cluster, laptop, is_successor: false, is_sample: false }
     }
 
     fn assert_is_complete(&self) {
@@ -253,9 +255,11 @@ impl Table {
 
     fn check_commands(&self, file: &str, rights: &[Right]) {
         let (cluster, mut denials) = (&self.cluster, self.count_denials());
-        for (name, arguments, right, harmless) in
-            COMMANDS.iter().filter(|row| row.2 != Read || row.0 == "members" || !self.is_successor)
-        {
+        let mut tried = BTreeSet::new();
+        for (name, arguments, right, harmless) in COMMANDS {
+            if !tried.insert(right) && (self.is_sample || self.is_successor && *right == Read) {
+                continue;
+            }
             let words = name.split(' ').chain(arguments.split_whitespace()).map(|word| match word {
                 "TEAM" => cluster.address(TEAM).to_string(),
                 "OTHER" => cluster.address(OTHER).to_string(),
@@ -269,9 +273,14 @@ impl Table {
             if let Some((_, kind)) = file.split_once('.') {
                 command.env(format!("COTERIE_{}_FILE", kind.to_uppercase()), file);
             }
-            let output = command.output().unwrap();
-            let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-            let is_allowed = output.status.success() || harmless.is_some_and(|it| text.contains(it));
+            let output = tempfile::NamedTempFile::new().unwrap();
+            let [stdout, stderr] = [(); 2].map(|()| output.as_file().try_clone().unwrap());
+            let mut process = command.stdout(stdout).stderr(stderr).spawn().unwrap();
+            let has_exited = became_true(|| process.try_wait().unwrap().is_some());
+            let text = fs::read_to_string(output.path()).unwrap();
+            assert!(has_exited, "{name} {arguments} with {file} has not exited: {text}");
+            let is_allowed =
+                process.wait().unwrap().success() || harmless.is_some_and(|it| text.contains(it));
             assert_eq!(is_allowed, rights.contains(right), "{name} {arguments} with {file}: {text}");
             // A joiner may get its refusal from the second seed.
             if !is_allowed && (*right != Join || self.is_successor) {
@@ -298,7 +307,7 @@ impl Table {
                     (self.cluster.server_address(node, server), right.is_none_or(|it| rights.contains(&it)));
                 // An allowed leave would stop the node.
                 let routes = routes.split(", ").filter(|route| !is_allowed || *route != "POST /v1/leave");
-                for route in routes.take(if self.is_successor { 1 } else { usize::MAX }) {
+                for route in routes.take(if self.is_successor || self.is_sample { 1 } else { usize::MAX }) {
                     let request = route.replace(['{', '}'], "");
                     let head = format!(
                         "{request} HTTP/1.1\r\nVia: proxy\r\nAuthorization: Bearer {}",
@@ -336,8 +345,16 @@ impl Table {
 }
 
 #[test]
+fn each_credential_has_exactly_its_rights() {
+    check_new_cluster(&Table { is_sample: true, ..Table::new(&LONG_TIMEOUTS) });
+}
+
+#[test]
 fn every_credential_allows_exactly_its_actions() {
-    let table = Table::new(&LONG_TIMEOUTS);
+    check_new_cluster(&Table::new(&LONG_TIMEOUTS));
+}
+
+fn check_new_cluster(table: &Table) {
     table.assert_is_complete();
     table.check();
     let logs = format!(
