@@ -34,7 +34,8 @@ impl From<MemberId> for HistoryMemberJson {
 struct CauseJson {
     /// `operator`, `seeds`, or `own` for the request of the event's member. A change of `member` is `joined`, `left`, `died`,
     /// `replaced`, `revoked`, `unreachable`, `reachable`, `drained`, `undrained` or `without_lease`, and has its own event in the same
-    /// epoch. An update from `member` is `updated`, `started`, `ended`, `failed`, `released` or `declined`. Work whose lease
+    /// epoch. A death that follows the end of a lease has a later epoch. An update from `member` is `updated`,
+    /// `started`, `ended`, `failed`, `released` or `declined`. Work whose lease
     /// has ended in an outage of the seeds has `quorum_lost` or `leases_stopped`.
     kind: &'static str,
     /// A sentence for people.

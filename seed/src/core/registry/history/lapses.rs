@@ -17,32 +17,35 @@ use crate::core::registry::Registry;
 const DEATH_WITHIN: Duration = Duration::from_secs(15);
 
 impl Registry {
-    /// Names a member's death as the cause of the lapse that it has followed.
+    /// Names a member's death as the cause of the lapse that it has followed, unless the member returned in between.
     pub fn attribute_to_deaths(&self, part: &mut HistoryPart) {
         let lapses = part.events.iter_mut().filter_map(|(moment, event)| match (&event.kind, event.cause) {
             (&EventKind::Member(member, MemberEvent::NoLease), _)
-            | (_, EventCause::Member(member, MemberEvent::NoLease)) => Some((member, moment.at, event)),
+            | (_, EventCause::Member(member, MemberEvent::NoLease)) => Some((member, *moment, event)),
             _ => None,
         });
         let lapses: Vec<_> = lapses.collect();
-        if lapses.is_empty() {
-            return;
-        }
+        let Some(first) = lapses.iter().map(|(_, moment, _)| moment.epoch).min() else { return };
+        let last = lapses.iter().map(|(_, moment, _)| moment.at).max().unwrap_or_default();
         let stream = self.history.logs[Class::Members as usize].streams.get("");
-        let deaths = stream.into_iter().flat_map(Stream::events).filter_map(|(moment, bytes)| {
-            match from_bytes::<HistoryEvent>(bytes).ok()?.kind {
-                EventKind::Member(member, death @ MemberEvent::Died(..)) => {
-                    Some((member, (moment.at, death)))
-                }
-                _ => None,
-            }
-        });
-        let deaths: BTreeMap<_, _> = deaths.collect();
-        for (member, at, event) in lapses {
-            if let Some((_, death)) =
-                deaths.get(&member).filter(|(died_at, _)| *died_at <= at.after(DEATH_WITHIN))
+        let events = stream.into_iter().flat_map(Stream::events);
+        // A member that lapses again, or whose mark is cleared, has outlived the earlier lapse.
+        let mut outcomes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (moment, bytes) in events.filter(|(it, _)| it.epoch > first && it.at <= last.after(DEATH_WITHIN))
+        {
+            if let Ok(HistoryEvent { kind: EventKind::Member(member, change), .. }) = from_bytes(bytes)
+                && matches!(change, MemberEvent::Died(..) | MemberEvent::Reachable | MemberEvent::NoLease)
             {
-                event.cause = EventCause::Member(member, *death);
+                outcomes.entry(member).or_default().push((moment, change));
+            }
+        }
+        for (member, lapse, event) in lapses {
+            let next =
+                outcomes.get(&member).and_then(|all| all.iter().find(|(it, _)| it.epoch > lapse.epoch));
+            if let Some(&(moment, death @ MemberEvent::Died(..))) = next
+                && moment.at <= lapse.at.after(DEATH_WITHIN)
+            {
+                event.cause = EventCause::Member(member, death);
             }
         }
     }

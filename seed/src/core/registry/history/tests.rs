@@ -270,25 +270,45 @@ fn recovery_and_restore_keep_the_history_and_appear_under_every_subject() {
     }
 }
 
+/// Lets `member` lead until the seeds end its work for lack of a lease.
+fn lead_and_lapse(cluster: &mut Cluster, member: MemberId) {
+    campaign(cluster, member, true, Claims::default());
+    let lapse = Lapse { member, sequence: cluster.registry.lapse_sequence(member).unwrap() };
+    let votes = cluster.votes(&Subject::Lapse(lapse), Finding::CannotProbe);
+    assert_eq!(cluster.apply(Body::Lapse { ballot: BALLOT, lapse, votes }), Applied::CampaignsEnded);
+}
+
+/// Returns the cause of each vacancy of the election, after the attribution to deaths.
+fn causes_of_vacancies(cluster: &Cluster) -> Vec<EventCause> {
+    let mut part = query(cluster, HistorySubject::Election("cron".to_owned()));
+    cluster.registry.attribute_to_deaths(&mut part);
+    part.events.retain(|(_, event)| matches!(event.kind, EventKind::Leader { leader: None, .. }));
+    part.events.iter().map(|(_, event)| event.cause).collect()
+}
+
+#[test]
+fn death_explains_no_lapse_that_the_member_has_outlived() {
+    let (mut cluster, [member]) = with_members();
+    lead_and_lapse(&mut cluster, member);
+    lead_and_lapse(&mut cluster, member);
+    kill(&mut cluster, member);
+    let expected = [MemberEvent::NoLease, DIED].map(|it| EventCause::Member(member, it));
+    assert_eq!(causes_of_vacancies(&cluster), expected);
+}
+
 #[test]
 fn lapse_has_the_death_that_soon_follows_it_as_its_cause() {
     let (mut cluster, members @ [early, late, _]) = with_members();
     for member in members {
-        campaign(&mut cluster, member, true, Claims::default());
-        let lapse = Lapse { member, sequence: cluster.registry.lapse_sequence(member).unwrap() };
-        let votes = cluster.votes(&Subject::Lapse(lapse), Finding::CannotProbe);
-        assert_eq!(cluster.apply(Body::Lapse { ballot: BALLOT, lapse, votes }), Applied::CampaignsEnded);
+        lead_and_lapse(&mut cluster, member);
     }
     for dead in [early, late] {
         cluster.now = cluster.now.after(Duration::from_secs(10));
         kill(&mut cluster, dead);
     }
-    let mut part = query(&cluster, HistorySubject::Election("cron".to_owned()));
-    cluster.registry.attribute_to_deaths(&mut part);
-    part.events.retain(|(_, event)| matches!(event.kind, EventKind::Leader { leader: None, .. }));
     let mut expected = members.map(|member| EventCause::Member(member, MemberEvent::NoLease));
     expected[0] = EventCause::Member(early, DIED);
-    assert_eq!(part.events.iter().map(|(_, event)| event.cause).collect::<Vec<_>>(), expected);
+    assert_eq!(causes_of_vacancies(&cluster), expected);
 }
 
 #[test]
