@@ -174,3 +174,25 @@ fn hook_runs_while_its_checkpoint_cannot_be_written() {
     fs::create_dir(cluster.path().join("gone")).unwrap();
     wait_until("the checkpoint", || cluster.path().join("gone/file").exists());
 }
+
+/// The second death happens while the command for the first still runs. The seed is gone when the peer reads it.
+#[cfg(unix)]
+#[test]
+fn peer_reports_that_it_cannot_read_a_death() {
+    let mut cluster = TestCluster::form_with_long_timeouts(1, 2, &[]);
+    let (victims, directory) = (cluster.peers(), cluster.path().to_owned());
+    let hook = "--on-death=touch started; until [ -e go ]; do sleep 0.05; done";
+    cluster.cluster.layout.peer_args.push(hook.to_owned());
+    let peer = cluster.add_peer();
+    let checkpoint = cluster.cluster.directory.state_path(cluster.address(peer)).join("on-death");
+    wait_until("the checkpoint", || checkpoint.exists());
+    for victim in victims {
+        let mark = cluster.mark();
+        cluster.kill(victim);
+        cluster.wait_for_death(mark, cluster.address(victim), &[peer]);
+        wait_until("the hook", || directory.join("started").exists());
+    }
+    cluster.kill(0);
+    fs::write(directory.join("go"), "").unwrap();
+    wait_until("the report", || cluster.stderr().contains("later deaths stay queued"));
+}

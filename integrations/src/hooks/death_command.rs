@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::base::clock::Clock;
 use coterie_common::net::Authenticator;
 use coterie_common::net::departures::Departures;
 use coterie_common::net::platform::{PRIVATE_MODE, limit_mode};
@@ -34,9 +35,9 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 /// The pause before a retry. The value is an estimate.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// How many successive reads of a peer must fail before it reports that. After a pause that has outlasted its sessions, a
+/// How long the reads of a peer must keep failing before it reports that. After a pause that has outlasted its sessions, a
 /// peer on a busy host needs seconds to reconnect and rejoin.
-const FAILED_READS_BEFORE_REPORT: u32 = 10;
+const REPORT_FAILED_READS_AFTER: Duration = Duration::from_secs(10);
 
 /// The longest pause before another write of a checkpoint that has failed.
 const SAVE_RETRY_MAX: Duration = Duration::from_secs(30);
@@ -97,7 +98,7 @@ impl DeathCommand {
     ) {
         let hook = Hook::new("--on-death", &self.command);
         let (mut seen, mut save_retries) = (None, Backoff::new(RETRY_AFTER, SAVE_RETRY_MAX));
-        let mut failed_reads = 0_u32;
+        let (clock, mut failing_since) = (Clock::start(), None);
         loop {
             let latest = known.borrow_and_update().without_saved();
             // Fencing must not wait for the members to rejoin.
@@ -118,7 +119,7 @@ impl DeathCommand {
             // The peer may learn of its removal only after the failed read, so the report waits for further failures.
             let has_read_failed = result.is_err() && !std::mem::take(&mut self.has_command_failed);
             let own = node.member_address().filter(|_| has_read_failed && latest.view().epoch != Epoch(0));
-            failed_reads = if own.is_some() { failed_reads.saturating_add(1) } else { 0 };
+            failing_since = own.map(|_| failing_since.unwrap_or_else(|| clock.now()));
             if own.is_none() {
                 health.record(&hook, &result);
             }
@@ -132,7 +133,7 @@ impl DeathCommand {
                 return;
             } else {
                 sleep(RETRY_AFTER).await;
-                if failed_reads >= FAILED_READS_BEFORE_REPORT
+                if failing_since.is_some_and(|since| clock.now().since(since) >= REPORT_FAILED_READS_AFTER)
                     && let Some(own) = own.and_then(|address| latest.view().at(address))
                     && known.borrow().view().get(own.id).is_some()
                 {
