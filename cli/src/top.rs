@@ -147,11 +147,12 @@ impl Overview {
         let leader = answering.clone().find_map(|status| Some((status.leader.clone()?, status.term)));
         let leader_text =
             leader.map_or("NO LEADER".to_owned(), |(name, term)| format!("leader {name}, term {term}"));
-        let changes = before.map_or(0.0, |before| {
+        // The epoch jumps when the first member joins a cluster, because epochs start at the time.
+        let changes = before.filter(|it| it.roster.epoch.0 > 0).map_or(0.0, |before| {
             self.roster.epoch.0.saturating_sub(before.roster.epoch.0) as f64
                 / self.at.since(before.at).as_secs_f64()
         });
-        // Epochs have 16 digits after a restore, and the name of a seed or an IPv6 address can be long.
+        // Epochs usually have 16 digits, and the name of a seed or an IPv6 address can be long.
         let digits = self.roster.epoch.0.to_string().len();
         let (epoch_width, incarnation_width) = (digits.max(7), digits.max(11));
         let addresses = self.roster.members.iter().map(|(member, _)| member.id.address.to_string().len());
