@@ -5,10 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use coterie_simulator::model::host::Host;
-use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::Fault;
 use coterie_simulator::plan::injected_bug::InjectedBug;
 use coterie_simulator::plan::swarm::Swarm;
+use coterie_simulator::plan::{Plan, Restriction};
 use coterie_simulator::run::run;
 
 #[test]
@@ -30,10 +30,12 @@ fn injected_bug_violates_an_invariant() {
     assert_eq!(run(&with_bug, Some("leases")).unwrap_err().invariant, "leases");
 }
 
-/// The same RNG seed gives the same report and digest. Another seed gives another digest.
+/// The same RNG seed gives the same report and digest. Another seed gives another digest. `long/sweeps.rs` repeats whole
+/// runs.
 #[test]
 fn rng_seed_determines_the_run() {
-    let report = |number| run(&Plan::generate(number), None).unwrap();
+    let start = Restriction { until: Some(16_000), ..Restriction::default() };
+    let report = |number| run(&Plan::generate(number).restricted(&start), None).unwrap();
     let first = report(7);
     assert_eq!(first, report(7));
     assert_ne!(first.digest, report(8).digest);

@@ -2,9 +2,6 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
-mod broadcasts;
-mod exits;
-mod pauses;
 mod scenario;
 mod shard_groups;
 mod simulation;

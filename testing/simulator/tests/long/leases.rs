@@ -57,11 +57,11 @@ fn lease_grant_blocks_death_vote() {
     assert_matters(0..10, |number| power_loss(number, 6_000 * MS), InjectedBug::VotesIgnoreLeases);
 }
 
-/// A peer pauses until it is about to be removed.
+/// A peer pauses until it is about to be removed. With this round trip, the seeds vote about 3.5 s after it falls silent.
 #[test]
 fn death_vote_blocks_lease_grant() {
     let paused = |number| {
-        let time = (1_000 + 25 * u32::try_from(number).unwrap()) * MS;
+        let time = (3_200 + 12 * u32::try_from(number).unwrap()) * MS;
         Plan::new(number, far_apart(500 * MS), vec![(AT, Fault::Pause(Host::Peer(0), time))])
     };
     assert_matters(0..60, paused, InjectedBug::GrantsIgnoreVotes);

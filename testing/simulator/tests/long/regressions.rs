@@ -160,11 +160,11 @@ fn broadcast_under_reused_member_id_is_delivered() {
     assert_passes_with_reset("broadcast_under_reused_member_id_is_delivered");
 }
 
-/// The seeds restart without leases, one by one. The peer needs no new session with the last one, so it kept that seed's
-/// requirement of a lease and never campaigned again.
+/// The seeds restart without `--lease`, one by one. The peer needs no new session with the last one, and must still lead
+/// under the default lease.
 #[test]
-fn peer_campaigns_after_leases_are_disabled() {
-    assert_eq!(run_pinned("peer_campaigns_after_leases_are_disabled").marks.get("leases_disabled"), 1);
+fn peer_campaigns_after_the_lease_option_is_removed() {
+    assert!(run_pinned("peer_campaigns_after_the_lease_option_is_removed").marks.get("campaigns_led") > 0);
 }
 
 /// A peer misses a restore, and a later join replaces the only member in which the histories differ. Its services are

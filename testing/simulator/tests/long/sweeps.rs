@@ -58,6 +58,14 @@ fn runs_from_300_pass_and_reach_all_marks() {
 }
 
 #[test]
+fn rng_seed_determines_whole_runs() {
+    for number in 0..10 {
+        let report = || run(&Plan::generate(number), None).unwrap();
+        assert_eq!(report(), report(), "in run {number}");
+    }
+}
+
+#[test]
 fn run_with_300_peers_passes() {
     let result = run(&Plan::large(1, 300), None);
     assert!(result.is_ok(), "{}", result.unwrap_err());
@@ -88,15 +96,14 @@ fn first_violation(bug: InjectedBug, invariant: &str) -> Option<(Plan, Violation
             Fault::Start(Host::Peer(_)) | Fault::Leave(_) | Fault::Broadcast(_) | Fault::SetTags(_)
         )
     };
-    // Exclusiveness is checked only with leases and candidates, so other runs do not count.
+    // Exclusiveness is checked only with candidates, so other runs do not count.
     let applies = |number: &u64| {
         let is_candidate: fn(&Fault) -> bool = match invariant {
             "leaders_exclusive" => |fault| matches!(fault, Fault::Campaign(..)),
             "shards_exclusive" => |fault| matches!(fault, Fault::JoinGroup(..)),
             _ => return true,
         };
-        let plan = Plan::generate(*number);
-        plan.faults.iter().any(|(_, fault)| is_candidate(fault)) && !plan.swarm.lease.is_zero()
+        Plan::generate(*number).faults.iter().any(|(_, fault)| is_candidate(fault))
     };
     (0..).filter(applies).take(FOUND_WITHIN as usize).find_map(|number| {
         let mut plan = Plan::generate(number);

@@ -54,7 +54,7 @@ struct Record {
     /// The time from `AT` until a shard is granted.
     next_owner: Option<u64>,
     /// The committed entries. A member sends a request to several seeds, so the timing decides whether the log has it
-    /// twice, with or without leases. Such a copy does not count.
+    /// twice. Such a copy does not count.
     entries: usize,
     requests: Vec<OwnRequest>,
     grants: usize,
@@ -252,28 +252,26 @@ fn loss_of_power_waits_for_the_lease() {
     }
 }
 
-/// Each restart comes after the votes on the death. An earlier join races with them, and may cost an entry more in
-/// either cluster. The victim has no instances, so its mark waits for a report that comes after those votes.
+/// A crash costs at most six entries, and moves the victim's shard away and back.
+///
+/// Each restart comes after the votes on the death. An earlier join races with them, and may cost an entry more. The victim
+/// has no instances, so its mark waits for a report that comes after those votes.
 #[test]
-fn witnessed_crash_loop_costs_no_more_than_without_leases() {
+fn witnessed_crash_loop_has_a_fixed_cost_per_crash() {
     const CRASHES: u64 = 6;
     for kind in all_witnesses() {
         for (downtime, delay) in [(50, 0), (500, 0), (500, 30)] {
             let crashes = (0..CRASHES).map(|it| AT + 2_000 * it);
             let faults =
                 crashes.flat_map(|at| [(at, Fault::Kill(VICTIM)), (at + downtime, Fault::Start(VICTIM))]);
-            let mut plan = with_delays(plan(&kind, faults), &[delay]);
-            let with = Record::of(&plan);
-            plan.swarm.lease = Duration::ZERO;
-            let without = Record::of(&plan);
-            let costs = [&with, &without].map(|it| (it.entries, it.grants));
-            let case = format!("{kind:?}, down for {downtime} ms, reported after {delay} ms: {costs:?}");
+            let with = Record::of(&with_delays(plan(&kind, faults), &[delay]));
+            let case = format!("{kind:?}, down for {downtime} ms, reported after {delay} ms: {with:?}");
             assert_eq!(
                 with.marks.get("deaths_proved") + with.marks.get("replacements_proved"),
                 CRASHES,
                 "{case}"
             );
-            assert!(with.entries <= without.entries && with.grants <= without.grants, "{case}");
+            assert!(with.entries as u64 <= 6 * CRASHES && with.grants as u64 <= 2 * CRASHES, "{case}");
         }
     }
 }
