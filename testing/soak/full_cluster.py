@@ -1,4 +1,4 @@
-"""The cluster of the long run: secure, with leases and every integration."""
+"""The cluster of the long run: secure, and with every integration."""
 
 import sys
 from pathlib import Path

@@ -29,7 +29,7 @@ impl fmt::Display for RunId {
 /// The number of one admission to the cluster: the index of the Raft log entry that admitted the member.
 ///
 /// A member that joins later has a higher incarnation. Numbers repeat only if all data directories are rolled back to
-/// older copies, or if they are lost and the cluster starts again without a backup or a first epoch.
+/// older copies, or if a new cluster starts below them, because of `--first-epoch` or a clock that was set back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 
@@ -47,7 +47,8 @@ impl fmt::Display for Incarnation {
 /// The version number of a view: the index of the Raft log entry that produced it.
 ///
 /// Epochs increase, with gaps, so they can serve as fencing tokens. They go back only if all data directories are
-/// rolled back to older copies, or if they are lost and the cluster starts again without a backup or a first epoch.
+/// rolled back to older copies, or if a new cluster starts below them, because of `--first-epoch` or a clock that was
+/// set back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Epoch(pub u64);
 

@@ -112,7 +112,7 @@ struct SeedStatusJson {
     behind_seconds: f64,
     /// The active health warnings.
     health_warnings: Vec<HealthWarningJson>,
-    /// The elections whose leader needs a lease and holds no grant from this seed. A leader acts only with the grants of
+    /// The elections whose leader holds no grant from this seed. A leader acts only with the grants of
     /// a majority.
     leaders_without_grant: Vec<String>,
     /// The services whose last instance died within the last hour, while this seed was running.

@@ -133,8 +133,8 @@ pub(super) fn leader_active_gauge(
     failures: &Failures,
     verdicts: &Verdicts,
 ) -> Metric {
-    let help = "0 if the election in the label `election` has stopped, or its leader is unreachable, keeps failing, or needs \
-                a lease and holds no grant from this seed; otherwise 1";
+    let help = "0 if the election in the label `election` has stopped, or its leader is unreachable, keeps failing, or holds \
+                no grant from this seed; otherwise 1";
     let led = leaders.elections.iter().map(|(name, leader)| {
         let can_lead = !without_grant.contains(name) && !failures.unreachable.contains(&leader.member);
         (name, can_lead && !verdicts.failing_elections.contains(name))

@@ -1,6 +1,6 @@
 """Compares this package with that of an earlier release, in one run of about two minutes. It needs Linux.
 
-The packages take turns in a secure cluster of three seeds and two peers, with leases. The earlier package may need the
+The packages take turns in a secure cluster of three seeds and two peers. The earlier package may need the
 seeds of its own release, and `cryptography`. Build this package with `maturin develop --release`, and the Rust leader
 with `cargo build --release --example leader`.
 """

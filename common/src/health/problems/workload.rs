@@ -39,7 +39,7 @@ pub struct ElectionState {
     pub election: String,
     /// The first candidate.
     pub leader: Address,
-    /// False if the leader is unreachable, or needs a lease and has none.
+    /// False if the leader is unreachable, or has no lease.
     pub is_active: bool,
     /// Whether the leaders keep failing. Only a seed's list of problems shows that.
     pub is_failing: bool,

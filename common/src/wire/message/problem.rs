@@ -180,7 +180,7 @@ pub struct SeedReport {
     pub failing_joins: BTreeMap<String, (String, Affected)>,
     /// The services that have lost most of their instances, each with its former number and the time of the loss.
     pub losses: BTreeMap<String, (u64, Timestamp)>,
-    /// The elections whose leader needs a lease and holds no grant from this seed.
+    /// The elections whose leader holds no grant from this seed.
     pub leaders_without_grant: Vec<String>,
     /// The services whose last instance has recently died.
     pub lost_services: Vec<String>,

@@ -352,7 +352,7 @@ pub enum SessionMessage {
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outages {
-    /// The elections whose leader needs a lease and holds no grant from this seed.
+    /// The elections whose leader holds no grant from this seed.
     pub leaders_without_grant: Vec<String>,
     /// The services whose last instance has recently died.
     pub lost_services: Vec<String>,

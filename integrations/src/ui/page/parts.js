@@ -12,7 +12,7 @@ const DAY = new Intl.DateTimeFormat([], { month: 'short', day: 'numeric' });
 const LABELS_MAX = 6;
 const LABEL_LENGTH_MAX = 48;
 
-/** The number of digits above which an epoch is long, as after a restore, and the number that a narrow list then shows. */
+/** The number of digits above which an epoch is long, as outside the demo, and the number that a narrow list then shows. */
 const EPOCH_DIGITS_MAX = 7;
 const EPOCH_DIGITS_SHOWN = 4;
 

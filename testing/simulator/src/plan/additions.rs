@@ -13,7 +13,7 @@ use super::swarm::Swarm;
 use crate::model::host::Host;
 use crate::model::middlebox::{Firewall, Proxy};
 
-/// The share of plans with middleboxes, among those with leases and among the others.
+/// The share of plans with middleboxes, among those with `--lease` and among the others.
 const HAS_MIDDLEBOXES: (f64, f64) = (0.6, 0.15);
 
 /// The share of secure clusters in which members are revoked.

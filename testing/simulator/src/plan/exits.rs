@@ -15,7 +15,7 @@ use super::fault::{Fault, SPARE_SEEDS};
 use super::swarm::Swarm;
 use crate::model::host::Host;
 
-/// The share of plans with witnesses among those with leases, and the share of their peers that have one.
+/// The share of plans with witnesses among those with `--lease`, and the share of their peers that have one.
 const HAS_WITNESS: (f64, f64) = (0.7, 0.7);
 
 /// The process that reports a peer's exit.

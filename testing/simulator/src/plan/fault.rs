@@ -168,8 +168,7 @@ pub enum Fault {
     TakeSharedName(usize),
     /// A peer's application repeats all its earlier releases.
     RepeatReleases(usize),
-    /// A peer's application reports the lease of a shard as expired, before the peer's own clock shows that. Does nothing
-    /// in a plan without leases.
+    /// A peer's application reports the lease of a shard as expired, before the peer's own clock shows that.
     ExpireShardLease(usize),
     /// A peer's application asks for a lease, as its first `is_active` does.
     RequestLease(usize),

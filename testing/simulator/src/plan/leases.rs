@@ -13,7 +13,7 @@ use super::fault::Fault;
 use super::swarm::Swarm;
 use crate::model::host::Host;
 
-/// The share of plans in which the lease changes, among those that start with leases and among the others.
+/// The share of plans in which the lease changes, among those that start with `--lease` and among the others.
 const HAS_CHANGES: (f64, f64) = (0.35, 0.08);
 
 /// Returns the additional faults of `plan`, unsorted.

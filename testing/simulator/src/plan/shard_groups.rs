@@ -12,7 +12,7 @@ use super::Plan;
 use super::elections::{CANDIDATES_MAX, failure, outgoing_cut, pause};
 use super::fault::{DRAINING, Fault, Worker};
 
-/// The share of plans with shard groups, among those with leases, a recovery or a restore, and among the others.
+/// The share of plans with shard groups, among those with `--lease`, a recovery or a restore, and among the others.
 const HAS_GROUPS: (f64, f64) = (0.6, 0.3);
 
 /// The numbers of shards. The first ones leave candidates without a shard.
