@@ -239,6 +239,11 @@ impl Truth {
         &self.history.registry
     }
 
+    /// Returns whether the cluster is at version 8 without `--lease`. Its seeds grant no leases, so no peer may work.
+    pub(crate) fn grants_no_leases(&self) -> bool {
+        !self.registry().names_holders() && self.registry().lease().is_zero()
+    }
+
     /// Returns the present history, for a backup.
     pub(crate) fn history(&self) -> &History {
         &self.history

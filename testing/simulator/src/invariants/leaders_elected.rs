@@ -65,7 +65,7 @@ impl Invariant for LeadersElected {
     fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
         let registry = truth.registry();
         let leaders = registry.leaders();
-        self.find_mismatch(registry).or_else(|| {
+        self.find_mismatch(registry).filter(|_| !truth.grants_no_leases()).or_else(|| {
             processes.peers.iter().find_map(|(peer, core)| {
                 let known = (*core)?.leaders();
                 (*known != leaders).then(|| format!("{peer} names {known:?}, but the log has {leaders:?}"))

@@ -98,8 +98,7 @@ impl Invariant for Leases {
     }
 
     fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
-        // The seeds of a cluster of version 8 grant no leases without `--lease`.
-        if !truth.registry().names_holders() && truth.registry().lease().is_zero() {
+        if truth.grants_no_leases() {
             return None;
         }
         let without = processes.peers.iter().find(|(_, core)| core.is_some_and(Peer::lacks_lease));

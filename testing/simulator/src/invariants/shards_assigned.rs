@@ -159,6 +159,9 @@ impl Invariant for ShardsAssigned {
     }
 
     fn find_unconverged(&self, _processes: &Processes<'_>, truth: &Truth) -> Option<String> {
+        if truth.grants_no_leases() {
+            return None;
+        }
         for candidacy @ OpenCandidacy { peer, group, .. } in self.candidacies.iter() {
             if candidacy.has_withdrawn {
                 return Some(format!("the withdrawal of {peer} from {group} is not confirmed"));
