@@ -215,6 +215,21 @@ async fn burst_before_a_leave_arrives_without_a_notice() {
     assert!(sequences.into_iter().eq(1..=1_500));
 }
 
+/// The senders keep the member's queue of broadcasts full.
+#[tokio::test(flavor = "multi_thread")]
+async fn leave_ends_while_other_tasks_keep_broadcasting() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    let mut senders = tokio::task::JoinSet::new();
+    for _ in 0..2 {
+        let member = member.clone();
+        with_deadline("a broadcast", member.broadcast("first")).await.unwrap();
+        senders.spawn(async move { while member.broadcast("more").await.is_ok() {} });
+    }
+    with_deadline("the leave", member.leave()).await;
+    with_deadline("an error for each sender", senders.join_all()).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn tag_update_has_one_epoch_everywhere() {
     let cluster = TestCluster::start(3).await.unwrap();

@@ -26,8 +26,9 @@ impl Node {
             });
             return;
         }
-        // Send the queued broadcasts before leaving.
-        while let Ok(content) = self.app.broadcasts.1.try_recv() {
+        // Send the queued broadcasts before leaving. Other threads may refill the queue for ever.
+        for _ in 0..self.app.broadcasts.1.len() {
+            let Ok(content) = self.app.broadcasts.1.try_recv() else { break };
             self.step(Input::Broadcast(content));
         }
         // A failure that is still queued must precede the stop, which would end its work on purpose.
