@@ -12,7 +12,7 @@ use coterie_common::{
 };
 
 use super::*;
-use crate::core::entry::{Applied, Body, DeathRecord, Entry};
+use crate::core::entry::{Applied, Body, DeathRecord, Entry, ReachabilityRecord};
 use crate::core::registry::test_cluster::{BALLOT, Cluster};
 use crate::core::registry::{restored_from, successor_of};
 
@@ -294,6 +294,19 @@ fn death_explains_no_lapse_that_the_member_has_outlived() {
     kill(&mut cluster, member);
     let expected = [MemberEvent::NoLease, DIED].map(|it| EventCause::Member(member, it));
     assert_eq!(causes_of_vacancies(&cluster), expected);
+}
+
+#[test]
+fn death_explains_no_lapse_before_a_cleared_mark() {
+    let (mut cluster, [member]) = with_members();
+    lead_and_lapse(&mut cluster, member);
+    for finding in [Finding::Refused, Finding::Alive] {
+        let change = cluster.registry.marks.next_change(member);
+        let votes = cluster.votes(&Subject::Reachability(change), finding);
+        cluster.apply(Body::Reachability(vec![ReachabilityRecord { change, ballot: BALLOT, votes }]));
+    }
+    kill(&mut cluster, member);
+    assert_eq!(causes_of_vacancies(&cluster), [EventCause::Member(member, MemberEvent::NoLease)]);
 }
 
 #[test]
