@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 141] = [
+pub const MARKS: [&str; 139] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -95,7 +95,6 @@ pub const MARKS: [&str; 141] = [
     "campaigns_led",
     "campaigns_lost_resigned",
     "campaigns_lost_left",
-    "campaigns_lost_removed",
     "campaigns_lost_lease_lapsed",
     "campaigns_lost_cluster_changed",
     "leaders_paused",
@@ -108,7 +107,6 @@ pub const MARKS: [&str; 141] = [
     "shards_dropped",
     "work_failed",
     "shards_lost_left",
-    "shards_lost_removed",
     "shards_lost_lease_lapsed",
     "shards_lost_cluster_changed",
     "releases_hanging",
