@@ -48,6 +48,9 @@ PHASE_SECONDS = 1.0
 # The number of successive rounds that may be void because the work has moved before the cut.
 VOID_ROUNDS_MAX = 5
 
+# A Raft leader that resumes within 3.3 s counts as slow. If that recurs, the seeds lengthen their election timeout.
+HANG_SECONDS = 4
+
 LOSS_PERCENT = 2
 
 # The number of peers that join together, and the seconds after the last join in which they still open links.
@@ -120,7 +123,7 @@ def try_cut(system: HostedCoterie | HostedEtcd, hosts: list[Host], stops_server:
         first = acts(successor.output())[0]
         if isinstance(system, HostedCoterie):
             # The former leader gets the time to act wrongly.
-            time.sleep(system.lease_seconds)
+            time.sleep(HANG_SECONDS if stops_server else system.lease_seconds)
             check_exclusive(acts(leader.output()) + acts(successor.output()))
         return first.at - began if first.at > began and not count_losses(acts(leader.output()), began) else None
 
