@@ -212,7 +212,7 @@ enum Benchmark {
     Loss(hosts::loss::LossArgs),
     /// Compare the cost of pauses and short outages with that in Serf; needs root
     #[cfg(target_os = "linux")]
-    #[command(after_help = "Example:\n  cargo benchmark pauses --systems coterie,tolerant")]
+    #[command(after_help = "Example:\n  cargo benchmark pauses --systems strict,coterie")]
     Pauses(pauses::PausesArgs),
     /// Compare Coterie with Consul on distant and narrow links; needs root
     #[cfg(target_os = "linux")]
