@@ -11,14 +11,14 @@ const expanded = new Set();
 const keyOf = ({ kind, member, epoch, from, at }) => {
   if (kind === 'leases_stopped') return `${kind} ${at}`;
   if (kind === 'quorum_lost' || kind === 'seeds_restarted') return `quorum_lost ${from}`;
-  if (kind === 'member_died') return `${kind} ${member.incarnation}`;
+  if (kind === 'member_died') return `${kind} ${member?.incarnation}`;
   return kind?.startsWith('member_') ? `${kind} ${member?.address} ${epoch}` : null;
 };
 
 const causeKeyOf = ({ cause, epoch }) => {
   if (cause?.from) return `${cause.kind} ${cause.from}`;
   // A death can follow the lapse that it has caused.
-  if (cause?.kind === 'died') return `member_died ${cause.member.incarnation}`;
+  if (cause?.kind === 'died') return `member_died ${cause.member?.incarnation}`;
   return `member_${cause?.kind} ${cause?.member?.address} ${epoch}`;
 };
 
