@@ -223,7 +223,8 @@ def seed_load(program: Path, seed_options: tuple[str, ...], options: argparse.Na
         cluster = Cluster(programs, seed_options=seed_options)
         for number in range(options.peers - cluster.idle_members):
             work = ("--campaign", fresh("election")) if number < options.workers else ()
-            programs.start_node(fresh("peer"), "peer", programs.port(), "--log-file", "none", *work)
+            common = ("--token-file", "join.token", "--log-file", "none")
+            programs.start_node(fresh("peer"), "peer", programs.port(), *common, *work)
             if (number + 1) % JOINS_AT_ONCE == 0:
                 cluster.wait_for_members(cluster.idle_members + number + 1)
 
