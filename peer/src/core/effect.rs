@@ -397,6 +397,8 @@ pub enum Effect {
         seed: SeedSlot,
         /// The seed's host and port. A host name is resolved on each attempt.
         address: String,
+        /// How often the shell opens another connection while the seed's host answers none. Only a short lease needs that.
+        repeat_after: Option<Duration>,
     },
     /// Send a message on a session.
     SendToSeed {

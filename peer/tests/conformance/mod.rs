@@ -199,7 +199,7 @@ impl Program {
 
     fn perform(&mut self, effect: Effect, seeds: &mut Seeds) {
         match effect {
-            Effect::OpenSession { seed, address } => seeds.open(seed, &address),
+            Effect::OpenSession { seed, address, .. } => seeds.open(seed, &address),
             Effect::CloseSession(seed) => seeds.close(seed),
             Effect::SendToSeed { seed, message } => seeds.handle(seed, message),
             Effect::Dial { address, .. } => {

@@ -39,12 +39,12 @@ impl Player {
             }
             Effect::Close(connection) => format!("close c{}", connection.0),
             Effect::Dial { address, wire } => format!("dial {address} {}", show_wire(*wire)),
-            Effect::OpenSession { seed: SeedSlot(seed), address }
+            Effect::OpenSession { seed: SeedSlot(seed), address, .. }
                 if address.ends_with(&format!(":{}", 5000 + seed)) =>
             {
                 format!("open s{seed}")
             }
-            Effect::OpenSession { seed: SeedSlot(seed), address } => format!("open s{seed} {address}"),
+            Effect::OpenSession { seed: SeedSlot(seed), address, .. } => format!("open s{seed} {address}"),
             Effect::SendToSeed { seed, message } => {
                 format!("send s{} {}", seed.0, self.show_message(message))
             }

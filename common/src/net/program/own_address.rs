@@ -240,7 +240,7 @@ async fn local_ip_towards(seeds: &[SeedEntry]) -> Result<IpAddr, String> {
         let (reply, result) = tokio::sync::oneshot::channel();
         results.push(result);
         dials.spawn(async move {
-            let stream = dial_seed(&seed.host, seed.port, DIAL_TIME_MAX).await;
+            let stream = dial_seed(&seed.host, seed.port, DIAL_TIME_MAX, None).await;
             let local = stream.and_then(|stream| stream.local_addr().map_err(|error| error.to_string()));
             let _ = reply.send(local.map(|local| local.ip()).map_err(|reason| format!("{seed} {reason}")));
         });

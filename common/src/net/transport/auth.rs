@@ -350,6 +350,17 @@ impl Authenticator {
         expected: Identity<'_>,
         time_limit: Duration,
     ) -> Result<Stream, String> {
+        self.dial_named_repeatedly(name, expected, time_limit, None).await
+    }
+
+    /// Like [`dial_named`](Self::dial_named), but repeats an unanswered connection to a seed, as [`dial_seed`] describes.
+    pub async fn dial_named_repeatedly(
+        &self,
+        name: &str,
+        expected: Identity<'_>,
+        time_limit: Duration,
+        repeat_after: Option<Duration>,
+    ) -> Result<Stream, String> {
         let (host, port) = split_host_port(name)?;
         let port = parse_port(port)?;
         if let Some(local) = local_route(name)
@@ -358,7 +369,7 @@ impl Authenticator {
             return Ok(stream);
         }
         let stream = match expected {
-            Identity::Seed(_) => dial_seed(host, port, time_limit).await?,
+            Identity::Seed(_) => dial_seed(host, port, time_limit, repeat_after).await?,
             Identity::Member(..) | Identity::Any(_) => dial_host(host, port, time_limit).await?,
         };
         let stream = timeout(time_limit, self.secure_outbound(stream, expected)).await;

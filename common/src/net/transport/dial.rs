@@ -49,12 +49,39 @@ pub async fn dial_host(host: &str, port: u16, time_limit: Duration) -> Result<Tc
 }
 
 /// Like [`dial_host`], for a seed. It uses the seed's last addresses while the name server fails.
-pub async fn dial_seed(host: &str, port: u16, time_limit: Duration) -> Result<TcpStream, String> {
-    let stream = dial_any(resolve::resolve_seed(host, port).await?, time_limit).await?;
+///
+/// The kernel repeats an unanswered SYN only after a second. A caller that cannot wait so long sets `repeat_after`.
+pub async fn dial_seed(
+    host: &str,
+    port: u16,
+    time_limit: Duration,
+    repeat_after: Option<Duration>,
+) -> Result<TcpStream, String> {
+    let addresses = resolve::resolve_seed(host, port).await?;
+    let interval = repeat_after.unwrap_or(Duration::MAX);
+    let stream = repeat_while_pending(interval, || dial_any(addresses.clone(), time_limit)).await?;
     if let Ok(remote) = stream.peer_addr() {
         resolve::record_working(host, remote.ip());
     }
     Ok(stream)
+}
+
+/// Starts another `attempt` every `interval` until one has ended, and returns its result. Earlier attempts continue, so
+/// a slow path connects too.
+async fn repeat_while_pending<T: Send + 'static, F>(
+    interval: Duration,
+    attempt: impl Fn() -> F,
+) -> Result<T, String>
+where
+    F: Future<Output = Result<T, String>> + Send + 'static,
+{
+    let mut attempts = JoinSet::new();
+    loop {
+        attempts.spawn(attempt());
+        if let Ok(Some(result)) = timeout(interval, attempts.join_next()).await {
+            return result.map_err(|error| error.to_string())?;
+        }
+    }
 }
 
 /// Some addresses of a name may be dead. As in RFC 8305, the next address is tried when a dial fails or is slow, and
@@ -108,5 +135,33 @@ pub(super) fn describe_handshake(error: &io::Error) -> String {
         format!("failed the TLS handshake ({error}); it is probably not a node of a secure Coterie cluster")
     } else {
         error.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// Returns when a dial ends if the host ignores connections before `back_at`, and later ones take `round_trip`.
+    #[expect(clippy::disallowed_methods, reason = "the paused clock of Tokio")]
+    async fn dial_time(back_at: Duration, round_trip: Duration) -> (Result<(), String>, Duration) {
+        let start = Instant::now();
+        let attempt = || async move {
+            let is_back = start.elapsed() >= back_at;
+            sleep(if is_back { round_trip } else { 2_000 * MS }).await;
+            is_back.then_some(()).ok_or_else(|| "does not answer".to_owned())
+        };
+        (repeat_while_pending(125 * MS, attempt).await, start.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn repeated_dial_reaches_a_returning_host_and_a_distant_one() {
+        assert_eq!(dial_time(300 * MS, MS).await, (Ok(()), 376 * MS));
+        assert_eq!(dial_time(Duration::ZERO, 600 * MS).await, (Ok(()), 600 * MS));
+        assert_eq!(dial_time(9_000 * MS, MS).await, (Err("does not answer".to_owned()), 2_000 * MS));
     }
 }

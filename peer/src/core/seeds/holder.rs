@@ -11,7 +11,7 @@ use coterie_common::wire::message::{HolderMessage, Lease, SessionMessage};
 use coterie_common::{Extensions, Incarnation, Instant, Message, Version, majority};
 
 use super::SeedSessions;
-use super::session::SessionState;
+use super::session::{SessionState, redial_max};
 use crate::core::context::Context;
 use crate::core::effect::SeedSlot;
 
@@ -60,6 +60,7 @@ impl SeedSessions {
             return;
         }
         self.slots.get_mut(seed).session.lease = lease.time.clamp(*LEASE_RANGE.start(), *LEASE_RANGE.end());
+        self.redial_max = self.slots.lease().map(redial_max);
         if let Some(own) = own {
             self.leases.record(cx.now, seed, lease, own);
         }

@@ -49,6 +49,9 @@ use crate::core::effect::{Effect, SeedSlot};
 /// The error of a session on which the seed has sent nothing.
 const NO_ANSWER: &str = "accepts connections but does not answer";
 
+/// The time after which the kernel repeats an unanswered SYN (RFC 6298).
+const SYN_RETRANSMIT_AFTER: Duration = Duration::from_secs(1);
+
 /// This peer's sessions with the seeds.
 #[derive(Clone, Debug)]
 pub(crate) struct SeedSessions {
@@ -62,6 +65,8 @@ pub(crate) struct SeedSessions {
     leases: LeaseGrants,
     /// The longest lease that this peer wants, once it wants one.
     wanted_lease: Option<Duration>,
+    /// The longest time between two connections to a seed, once a lease needs one. It outlasts the sessions.
+    redial_max: Option<Duration>,
     has_warned_of_length: bool,
     history: HistoryCheck,
     digest: DigestCache,
@@ -81,6 +86,7 @@ impl SeedSessions {
             registration: RegistrationAttempt::new(),
             leases: LeaseGrants::default(),
             wanted_lease: config.lease,
+            redial_max: None,
             has_warned_of_length: false,
             history: HistoryCheck::default(),
             digest: DigestCache::default(),
@@ -205,8 +211,7 @@ impl SeedSessions {
         if self.registration.record_loss(seed) || self.is_registering_at(seed) && is_transfer {
             self.back_off_registration(cx);
         }
-        let lease = self.slots.lease();
-        self.slots.get_mut(seed).handle_lost(cx.now, cx.rng.random(), lease);
+        self.slots.get_mut(seed).handle_lost(cx.now, cx.rng.random(), self.redial_max);
         self.end_session(cx.now, seed);
         if self.identified().next().is_none() {
             self.clusters.reset_majority_wait();
@@ -630,8 +635,9 @@ impl SeedSessions {
             quorum = self.quorum();
         }
         let preferred = self.slots.poll_rebalance(cx.now, quorum, &mut cx.rng);
+        let repeat_after = self.redial_max.filter(|time| *time < SYN_RETRANSMIT_AFTER);
         for seed in opened.into_iter().chain(preferred) {
-            cx.emit(Effect::OpenSession { seed, address: self.name_of(seed).to_owned() });
+            cx.emit(Effect::OpenSession { seed, address: self.name_of(seed).to_owned(), repeat_after });
         }
         let superfluous = self.slots.former_to_close(cx.now).into_iter().chain(self.slots.surplus(quorum));
         superfluous.for_each(|seed| self.close_gracefully(cx, seed));

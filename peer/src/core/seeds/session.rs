@@ -20,6 +20,12 @@ const REDIAL: Knob<(Duration, Duration)> =
 /// a seed with a cluster names it immediately.
 const CLUSTER_ID_TIMEOUT: Knob<Duration> = Knob::new("CLUSTER_ID_TIMEOUT", Duration::from_secs(1));
 
+/// Returns the longest time between two connections of a peer that holds `lease`. It redials about as often as it would
+/// ping, because it needs the grant.
+pub(super) fn redial_max(lease: Duration) -> Duration {
+    (lease / PINGS_PER_LEASE).max(REDIAL.get().0)
+}
+
 /// The lifecycle of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SessionState {
@@ -207,12 +213,10 @@ impl Slot {
 
     /// Marks the session as failed and schedules a redial. `jitter`, from 0 to 1, keeps the peers of a restarted seed
     /// from reconnecting together.
-    ///
-    /// If the peer holds a `lease`, it redials about as often as it would ping, because it needs the grant.
-    pub(super) fn handle_lost(&mut self, now: Instant, jitter: f64, lease: Option<Duration>) {
+    pub(super) fn handle_lost(&mut self, now: Instant, jitter: f64, delay_max: Option<Duration>) {
         self.state = SessionState::Down;
         self.is_unanswered = true;
-        let max = lease.map_or(Duration::MAX, |lease| (lease / PINGS_PER_LEASE).max(REDIAL.get().0));
+        let max = delay_max.unwrap_or(Duration::MAX);
         self.not_before = now + self.backoff.next_delay().min(max).mul_f64(0.5 + jitter / 2.0);
     }
 

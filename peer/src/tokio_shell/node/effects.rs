@@ -34,7 +34,9 @@ impl Node {
                 }
             }
             Effect::Dial { address, wire } => self.dial(address, wire),
-            Effect::OpenSession { seed, address } => self.open_session(seed, &address),
+            Effect::OpenSession { seed, address, repeat_after } => {
+                self.open_session(seed, &address, repeat_after)
+            }
             Effect::SendToSeed { seed, message } => self.send_to_seed(seed, &message),
             Effect::CloseSession(seed) => {
                 if let Some(outbox) = self.sessions.remove(&seed).and_then(|session| session.outbox) {
@@ -181,7 +183,7 @@ impl Node {
         member.map_or(Identity::Any(wire), |member| Identity::Member(address, member.life, wire))
     }
 
-    pub(super) fn open_session(&mut self, seed: SeedSlot, address: &str) {
+    pub(super) fn open_session(&mut self, seed: SeedSlot, address: &str, repeat_after: Option<Duration>) {
         self.last_number += 1;
         let number = self.last_number;
         let node_events = self.node_events.0.clone();
@@ -189,7 +191,9 @@ impl Node {
         let auth = self.options.auth.clone();
         self.sessions.insert(seed, SeedConnection { attempt: number, outbox: None });
         prefetch_seeds(self.core.seeds().iter().filter(|other| **other != address));
-        let dialled = async move { auth.dial_named(&address, Identity::Seed(&address), DIAL_TIME_MAX).await };
+        let dialled = async move {
+            auth.dial_named_repeatedly(&address, Identity::Seed(&address), DIAL_TIME_MAX, repeat_after).await
+        };
         let work = async move { NodeEvent::SessionDialled(seed, number, dialled.await) };
         report(node_events, work, move |reason| NodeEvent::SessionDialled(seed, number, Err(reason)));
     }

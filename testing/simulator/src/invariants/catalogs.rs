@@ -36,14 +36,16 @@ fn members_with_endpoints(catalog: &Catalog) -> impl Iterator<Item = MemberId> {
     catalog.endpoint_names().flat_map(|name| catalog.endpoints(name)).map(|it| it.member)
 }
 
-/// Returns whether the log has the view of `core` and the same advertisements at its epoch.
+/// Returns whether the log has the view of `core` and the same advertisements and instances at its epoch.
 fn has_logged_advertisements(core: &Peer, truth: &Truth) -> bool {
     let (view, held) = (core.view(), core.catalog());
     let logged = truth.catalog_at(view.epoch);
     truth.has_view(view)
         && view.members().all(|it| {
-            held.and_then(|all| all.advertisement_of(it.id))
-                == logged.and_then(|all| all.advertisement_of(it.id))
+            held.map_or_default(|all| all.advertised_with_reasons(it.id))
+                == logged.map_or_default(|all| all.advertised_with_reasons(it.id))
+                && held.map_or_default(|all| all.registered_by(it.id))
+                    == logged.map_or_default(|all| all.registered_by(it.id))
         })
 }
 

@@ -371,7 +371,15 @@ impl Simulation {
         self.step_peer(from, start, input);
     }
 
-    pub(super) fn open_session(&mut self, from: usize, start: u64, slot: SeedSlot, address: Address) {
+    pub(super) fn open_session(
+        &mut self,
+        from: usize,
+        start: u64,
+        slot: SeedSlot,
+        address: Address,
+        repeat_after: Option<Duration>,
+        waited: Duration,
+    ) {
         let host = Host::Peer(from);
         let Some(seed) = Host::at(address) else { return };
         if self.start_of(host) != start || !self.has_process(host) {
@@ -385,8 +393,15 @@ impl Simulation {
             return self.step_peer(from, start, PeerInput::SessionUp { seed: slot });
         }
         if !self.traffic.network.connects(host.address(), seed.address()) || self.is_powered_off(seed) {
+            if let Some(pause) = repeat_after.filter(|pause| waited + *pause < DIAL_TIME_MAX) {
+                let waited = waited + pause;
+                return self.after(
+                    pause,
+                    SimEvent::OpenSession { from, start, slot, address, repeat_after, waited },
+                );
+            }
             let down = PeerInput::SessionDown { seed: slot, reason: "is down".to_owned() };
-            return self.after(DIAL_TIME_MAX, SimEvent::Peer(from, start, down));
+            return self.after(DIAL_TIME_MAX.saturating_sub(waited), SimEvent::Peer(from, start, down));
         }
         let input = if self.has_process(seed) {
             let ends = [self.end(host), self.end(seed)];

@@ -199,8 +199,8 @@ impl Simulation {
                 self.handle_tcp_timeout(connection, side, since);
             }
             SimEvent::Dial { from, start, address } => self.dial(from, start, address),
-            SimEvent::OpenSession { from, start, slot, address } => {
-                self.open_session(from, start, slot, address);
+            SimEvent::OpenSession { from, start, slot, address, repeat_after, waited } => {
+                self.open_session(from, start, slot, address, repeat_after, waited);
             }
             SimEvent::OpenMesh { from, start, to } => self.open_mesh(from, start, to),
             SimEvent::ProbeArrives(probe) => self.handle_probe_arrival(probe),

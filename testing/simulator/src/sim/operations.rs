@@ -297,7 +297,8 @@ impl Simulation {
             held.is_some_and(|held| {
                 core.view().members().any(|it| {
                     let registered = logged.map_or_default(|all| all.registered_by(it.id));
-                    held.advertisement_of(it.id) != logged.and_then(|all| all.advertisement_of(it.id))
+                    held.advertised_with_reasons(it.id)
+                        != logged.map_or_default(|all| all.advertised_with_reasons(it.id))
                         || held.registered_by(it.id) != registered
                 })
             })

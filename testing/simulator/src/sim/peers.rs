@@ -222,13 +222,20 @@ impl Simulation {
                 let failed = Input::DialFailed { address, failure: DialFailure::Other };
                 self.after_handshake(index, address, SimEvent::Dial { from: index, start, address }, failed);
             }
-            Effect::OpenSession { seed: slot, address } => {
+            Effect::OpenSession { seed: slot, address, repeat_after } => {
                 let Some(address) = address.parse().ok() else { return };
                 let failed = Input::SessionDown { seed: slot, reason: "is down".to_owned() };
                 self.after_handshake(
                     index,
                     address,
-                    SimEvent::OpenSession { from: index, start, slot, address },
+                    SimEvent::OpenSession {
+                        from: index,
+                        start,
+                        slot,
+                        address,
+                        repeat_after,
+                        waited: Duration::ZERO,
+                    },
                     failed,
                 );
             }

@@ -54,6 +54,10 @@ pub(super) enum SimEvent {
         start: u64,
         slot: SeedSlot,
         address: Address,
+        /// How often the peer repeats an unanswered connection.
+        repeat_after: Option<Duration>,
+        /// The time since the first one.
+        waited: Duration,
     },
     OpenMesh {
         from: usize,

@@ -301,3 +301,16 @@ fn lossy_member_gets_a_longer_ballot() {
 fn peer_exits_between_two_candidacies() {
     run_pinned("peer_exits_between_two_candidacies");
 }
+
+/// All seeds lose power, and return while a holder of 1.1 s waits for the answer to a connection. Another holder is back
+/// first, so the seeds wait for only one lease.
+#[test]
+fn short_lease_reconnects_to_returning_hosts() {
+    run_pinned("short_lease_reconnects_to_returning_hosts");
+}
+
+/// After a rollback, a peer's instances hide the service in which its catalog differs from the log. The peer is still stale.
+#[test]
+fn instances_hide_a_service_of_a_discarded_history() {
+    assert_passes_with_reset("instances_hide_a_service_of_a_discarded_history");
+}
