@@ -1,7 +1,7 @@
 //! The list of problems, and the seeds' own outages in the history.
 
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use coterie_common::base::clock::sleep_thread;
 use coterie_common::{Role, Token};
@@ -237,6 +237,20 @@ fn history_names_the_lost_quorum_as_the_cause_of_stopped_work() {
         wait_for(&cluster, 0, "past_outage", "");
     }
     assert!(!of_kind(&cluster, "seed_leader_changed").is_empty());
+}
+
+/// The file `last-ready` can be a second older than the last entry. Here it is decades older.
+#[test]
+fn outage_starts_after_the_last_event_before_it() {
+    let mut cluster = form(1, 1, "", &[]);
+    let last = history(&cluster, "").iter().map(|it| it["at"].as_str().unwrap().to_owned()).max().unwrap();
+    cluster.kill(0);
+    let mark = cluster.cluster.nodes[0].record.data.clone().unwrap().join("last-ready");
+    fs::File::create(mark).unwrap().set_modified(UNIX_EPOCH).unwrap();
+    start_and_wait(&mut cluster, &[0]);
+    let outage = || history(&cluster, "").into_iter().find(|it| it["kind"] == "seeds_restarted");
+    wait_until("the outage", || outage().is_some());
+    assert!(outage().unwrap()["from"].as_str().unwrap() > last.as_str(), "{:#?}", history(&cluster, ""));
 }
 
 #[test]

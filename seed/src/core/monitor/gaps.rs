@@ -21,6 +21,9 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// The first pause before the leader repeats its question. A seed can vote before its own connection to the leader is back.
 const REPEAT_AFTER: Duration = Duration::from_millis(250);
 
+/// The least time from the last event to the start of an outage. It exceeds the rounding of timestamps.
+const ROUNDING: Duration = Duration::from_millis(1);
+
 /// The time since a seed stopped being ready.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gap {
@@ -64,6 +67,12 @@ impl Gaps {
         }
         self.last_ready = Some(now);
         ends_gap
+    }
+
+    /// Makes the downtime start after an event that was committed `age` before the start of the process. The shell records
+    /// readiness only once per second, so the outage would otherwise explain the events of the second before it.
+    pub(crate) fn limit_downtime(&mut self, age: Duration) {
+        self.downtime = self.downtime.min(age.saturating_sub(ROUNDING));
     }
 
     fn is_open(&self, now: Instant) -> bool {

@@ -1,6 +1,7 @@
 //! Routes that add the seeds' own observations to the log as notes: their outages, their changes of leader, and the
 //! tokens that clients present. Like any request, a note waits 10 s for a leader.
 
+use coterie_common::Instant;
 use coterie_common::history::SeedOutage;
 use coterie_common::wire::message::{Answer, ForwardedRequest, MeshMessage, MonitorMessage, Note, SeedId};
 
@@ -46,6 +47,10 @@ impl Seed {
                 self.submit_note(Note::Leader(me, term));
             }
             if is_new_term || ends_gap {
+                let started = self.cx.wall_time(Instant::START);
+                if let Some(at) = self.registry.last_event_before(started) {
+                    self.monitor.gaps.limit_downtime(started.since(at));
+                }
                 self.monitor.gaps.begin_survey(now, me);
             }
             if let Some(number) = self.monitor.gaps.poll_question(now) {

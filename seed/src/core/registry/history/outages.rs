@@ -55,6 +55,12 @@ impl Registry {
         }
     }
 
+    /// Returns the time of the newest event before `time`.
+    pub(crate) fn last_event_before(&self, time: Timestamp) -> Option<Timestamp> {
+        let streams = self.history.logs.iter().flat_map(|log| log.streams.values());
+        streams.filter_map(|it| it.index.iter().map(|(moment, _)| moment.at).rfind(|at| *at < time)).max()
+    }
+
     /// Returns the current seeds among `names`, which bounds what a note can store.
     pub(super) fn seeds_among(&self, names: &[String]) -> Vec<String> {
         self.seeds.values().map(|it| it.address.clone()).filter(|it| names.contains(it)).collect()
