@@ -223,8 +223,13 @@ async fn leave_ends_while_other_tasks_keep_broadcasting() {
     let mut senders = tokio::task::JoinSet::new();
     for _ in 0..2 {
         let member = member.clone();
-        with_deadline("a broadcast", member.broadcast("first")).await.unwrap();
-        senders.spawn(async move { while member.broadcast("more").await.is_ok() {} });
+        let (started, start) = tokio::sync::oneshot::channel();
+        senders.spawn(async move {
+            member.broadcast("first").await.unwrap();
+            started.send(()).unwrap();
+            while member.broadcast("more").await.is_ok() {}
+        });
+        with_deadline("a sender", start).await.unwrap();
     }
     with_deadline("the leave", member.leave()).await;
     with_deadline("an error for each sender", senders.join_all()).await;
