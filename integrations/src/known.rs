@@ -79,6 +79,7 @@ impl KnownMembers {
     }
 
     /// Returns when such a view was last current.
+    #[cfg(feature = "consul")]
     pub(crate) fn saved_current_at(&self) -> Option<Timestamp> {
         self.saved_current_at
     }

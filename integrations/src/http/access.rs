@@ -175,7 +175,6 @@ type Refusal = (Code, &'static str);
 
 /// Marks a request to Consul's API, whose clients send a token in another header.
 #[derive(Clone, Copy, Debug)]
-#[cfg_attr(not(feature = "consul"), expect(dead_code, reason = "only Consul's API adds it"))]
 pub(crate) struct ForConsul;
 
 /// Ends the `advice` to send a token with the header that the client of `request` uses.

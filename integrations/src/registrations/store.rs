@@ -161,6 +161,7 @@ impl Registrations {
         self.table().instances().cloned().collect()
     }
 
+    #[cfg(feature = "consul")]
     pub(crate) fn get(&self, id: &RegistrationId) -> Result<Registration, RegistrationError> {
         let found = self.table().registrations.get(id).cloned();
         found.ok_or_else(|| RegistrationError::UnknownInstance(id.as_str().to_owned()))
