@@ -35,7 +35,7 @@ impl Node {
             }
             Effect::Dial { address, wire } => self.dial(address, wire),
             Effect::OpenSession { seed, address, repeat_after } => {
-                self.open_session(seed, &address, repeat_after)
+                self.open_session(seed, &address, repeat_after);
             }
             Effect::SendToSeed { seed, message } => self.send_to_seed(seed, &message),
             Effect::CloseSession(seed) => {
