@@ -71,8 +71,15 @@ impl NodeConfig {
         }
         let is_confined = role == Role::Seed && !auth.is_secure() && !self.is_insecure;
         let loopback_only = is_confined.then_some("call `insecure(true)` or set COTERIE_INSECURE=true");
-        let requested =
-            OwnAddress { role, host, port, listen: self.listen, listen_option: "`listen`", loopback_only };
+        let requested = OwnAddress {
+            role,
+            host,
+            port,
+            listen: self.listen,
+            listen_option: "`listen`",
+            loopback_only,
+            former: None,
+        };
         let listening =
             startup.limited(requested.listen(&seeds, startup)).await.map_err(|late| match role {
                 Role::Peer => Error::NotAdmitted(format!("failed to join {late}")),

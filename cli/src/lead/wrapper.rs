@@ -78,7 +78,7 @@ async fn run(args: LeadArgs, launcher: Launcher) -> Result<u8, Failure> {
     let startup = args.member.begin_startup();
     let monitor = IntegrationArgs::with_monitor(args.http_monitor).prepare(&auth, args.node.insecure)?;
     let checks = args.health.is_enabled().then(spawn_checks_thread).transpose()?;
-    let preparing = args.member.prepare(&args.node, &place, list, auth.clone(), &startup);
+    let preparing = args.member.prepare(&args.node, &place, None, list, auth.clone(), &startup);
     let preparing = monitor.serve_while_starting(startup.cause(), preparing);
     let Some(mut prepared) = signals.unless_stopped(preparing).await.transpose()? else { return Ok(0) };
     prepared.options.journal.stdout = false;

@@ -1,15 +1,19 @@
 //! The view and the catalog that `peer --state-dir` keeps over a restart.
 
 use std::fs;
-use std::net::UdpSocket;
+use std::net::{Ipv4Addr, TcpStream, UdpSocket};
+use std::process::Stdio;
 
+use coterie_common::net::ports::free;
 use coterie_integrations::dns::{service_ports, service_query};
+use coterie_local_cluster::NodeProcess;
+use coterie_local_cluster::directory::seed_list_path;
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::common::backup::{lose_seeds, restore, save};
 use crate::common::http::{get, http_address, json};
-use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, varied_text, wait_until};
+use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, command, varied_text, wait_until};
 use crate::registrations::register;
 
 const SERVER: usize = 1;
@@ -137,4 +141,39 @@ fn peer_that_restarts_without_seeds_serves_its_saved_data_and_is_not_ready() {
     cluster.start(0);
     wait_until("the peer's own view", || get(at, "/ready").0 == 200 && ports(&cluster, "db").is_empty());
     assert_eq!(get(at, "/v1/elections").0, 200);
+}
+
+#[test]
+fn peer_with_auto_restarts_without_seeds_and_serves_a_recent_change() {
+    let (mut cluster, files) = form(false);
+    let state = files.path().join("auto");
+    let port = free(Ipv4Addr::LOCALHOST.into(), 1).unwrap()[0].port().to_string();
+    let at = free(cluster.ip, 1).unwrap()[0].socket();
+    let mut peer = command();
+    peer.args([
+        "peer",
+        "auto",
+        &port,
+        "--messages=0",
+        "--log-file=none",
+        &format!("--http={at}"),
+        "--state-dir",
+    ]);
+    peer.arg(&state)
+        .arg("--config")
+        .arg(seed_list_path(cluster.path()))
+        .stdin(Stdio::null())
+        .stdout(Stdio::null());
+    let first = NodeProcess::spawn(&mut peer).unwrap();
+    wait_until("the first save", || state.join("view.bin").exists() && state.join("address").exists());
+    register(http_address(&cluster, SERVER), "late", &json!({"service": "late-service", "port": 82}));
+    wait_until("the next save", || {
+        String::from_utf8_lossy(&fs::read(state.join("view.bin")).unwrap()).contains("late-service")
+    });
+    cluster.kill(0);
+    drop(first);
+    let _second = NodeProcess::spawn(&mut peer).unwrap();
+    wait_until("the saved data", || {
+        TcpStream::connect(at).is_ok() && get(at, "/v1/services/late-service").2.contains(":82")
+    });
 }

@@ -1,6 +1,7 @@
 //! The peer's command line.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use coterie_common::net::cpu_watch::watch_cpu_quota;
 use coterie_common::net::options::{
     HostPort, NodeArgs, parse, parse_duration, parse_lease, parse_pause_tolerance,
 };
-use coterie_common::net::own_address::{Listening, OwnAddress, warn_of_loopback};
+use coterie_common::net::own_address::{AUTO, Listening, OwnAddress, warn_of_loopback};
 use coterie_common::net::process::{self, exit, stop_signal};
 use coterie_common::net::startup::Startup;
 use coterie_common::net::task::until_stopped;
@@ -248,8 +249,10 @@ impl PeerArgs {
         if let Some(file) = state_dir.as_ref().and_then(StateDir::checkpoint_file) {
             integrations.set_default_checkpoint(&file)?;
         }
+        let address_file = state_dir.as_ref().filter(|_| place.host == AUTO).and_then(StateDir::address_file);
+        let former = address_file.as_ref().and_then(|it| it.former);
         let startup = self.member.begin_startup();
-        let preparing = self.member.prepare(&self.node, &place, list, auth.clone(), &startup);
+        let preparing = self.member.prepare(&self.node, &place, former, list, auth.clone(), &startup);
         let mut stopped = std::pin::pin!(stop_signal());
         let stop_requested = async {
             match &mut wrapper {
@@ -264,6 +267,9 @@ impl PeerArgs {
             prepared = integrations.serve_while_starting(startup.cause(), preparing) => prepared?,
         };
         let options = &mut prepared.options;
+        if let Some(file) = address_file.filter(|_| state_dir.as_ref().is_some_and(StateDir::is_writable)) {
+            file.save(options.address.ip());
+        }
         options.http = integrations.http();
         options.http_monitor = integrations.http_monitor();
         options.dns = integrations.dns();
@@ -390,12 +396,13 @@ impl MemberArgs {
         Startup::begin(self.join_timeout)
     }
 
-    /// Listens for a member at `place`, where port 0 selects a free port. Waits for the address if necessary. The
-    /// result is a peer that has no console and sends no demo messages.
+    /// Listens for a member at `place`, where port 0 selects a free port. Waits for the address if necessary, unless
+    /// `auto` can stand for the `former` one. The result is a peer that has no console and sends no demo messages.
     pub async fn prepare(
         &self,
         node: &NodeArgs,
         place: &HostPort,
+        former: Option<IpAddr>,
         list: SeedList,
         auth: Authenticator,
         startup: &Startup,
@@ -411,6 +418,7 @@ impl MemberArgs {
             listen: node.listen,
             listen_option: "--listen",
             loopback_only: None,
+            former,
         };
         let listening = tokio::select! {
             biased;

@@ -252,6 +252,7 @@ impl SeedArgs {
             listen: self.node.listen,
             listen_option: "--listen",
             loopback_only: is_confined.then_some("pass --insecure (COTERIE_INSECURE=true)"),
+            former: None,
         };
         let mut stopped = std::pin::pin!(stop_signal());
         tokio::select! {

@@ -42,6 +42,8 @@ pub struct OwnAddress {
     pub listen_option: &'static str,
     /// Confines the node to loopback addresses. The text says how the user lifts that limit.
     pub loopback_only: Option<&'static str>,
+    /// What [`AUTO`] stood for in the previous process. It stands for that again if no seed answers and the host still has it.
+    pub former: Option<IpAddr>,
 }
 
 /// A node's advertised address and its listening sockets.
@@ -113,7 +115,8 @@ impl OwnAddress {
     /// Returns the addresses that the host stands for now, the preferred one first. The result is not empty.
     pub async fn candidates(&self, seeds: &[SeedEntry]) -> Result<Vec<Address>, String> {
         if self.host == AUTO {
-            return Ok(vec![Address::new(local_ip_towards(seeds).await?, self.port)]);
+            let former = |cause| self.former.filter(|ip| tcp::is_local(*ip)).ok_or(cause);
+            return Ok(vec![Address::new(local_ip_towards(seeds).await.or_else(former)?, self.port)]);
         }
         let resolved = resolve_all(&self.host, self.port).await;
         let mut addresses = resolved.map_err(|reason| format!("cannot resolve this node's name {reason}"))?;
@@ -289,6 +292,7 @@ mod tests {
             listen,
             listen_option: "--listen",
             loopback_only: None,
+            former: None,
         }
     }
 

@@ -3,6 +3,7 @@
 //! A peer holds an exclusive lock on `peer.lock` until its process ends. A successor that gets this lock therefore knows
 //! that the peer has ended. It reports that as soon as no client of that peer can still be working.
 
+mod address_file;
 mod command;
 mod kernel;
 mod place;
@@ -32,11 +33,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::node::Handle;
+use address_file::AddressFile;
 use kernel::name_lock;
 use record::{HEADER, Record};
 use tag_file::TagFile;
 pub(super) use view_file::ViewFile;
 
+const ADDRESS_FILE: &str = "address";
 const LOCK_FILE: &str = "peer.lock";
 const COMMAND_LOCK_FILE: &str = "command.lock";
 const REGISTRATIONS_FILE: &str = "registrations.json";
@@ -44,8 +47,15 @@ const TAG_FILE: &str = "tags.bin";
 const VIEW_FILE: &str = "view.bin";
 
 /// The files of a peer in its directory.
-const OWN_FILES: [&str; 6] =
-    [LOCK_FILE, COMMAND_LOCK_FILE, REGISTRATIONS_FILE, TAG_FILE, VIEW_FILE, Integrations::CHECKPOINT_FILE];
+const OWN_FILES: [&str; 7] = [
+    ADDRESS_FILE,
+    LOCK_FILE,
+    COMMAND_LOCK_FILE,
+    REGISTRATIONS_FILE,
+    TAG_FILE,
+    VIEW_FILE,
+    Integrations::CHECKPOINT_FILE,
+];
 
 /// The directory in which peers and seeds have their default directories.
 const DEFAULT_PARENT: &str = "data";
@@ -255,6 +265,11 @@ impl StateDir {
     pub(super) fn load_tags(&self, tags: &mut Tags, scope: Option<&Scope>) -> Option<TagFile> {
         let file = TagFile::load(self.usable(TAG_FILE)?, tags, scope);
         self.is_writable().then_some(file)
+    }
+
+    /// Reads the address that `auto` last stood for.
+    pub(super) fn address_file(&self) -> Option<AddressFile> {
+        self.usable(ADDRESS_FILE).map(AddressFile::load)
     }
 
     /// Returns the file for the view of a peer that starts with these `seeds`.

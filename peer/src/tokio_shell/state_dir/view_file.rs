@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::base::clock::wall;
+use coterie_common::base::clock::{Clock, wall};
 use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::platform::{Readers, replace_file};
 use coterie_common::state::service::MemberInstances;
 use coterie_common::wire::codec::{digest, from_bytes, from_trusted_bytes, to_bytes};
 use coterie_common::wire::message::{ClusterId, ContentDigest, Roster};
-use coterie_common::{Backoff, CatalogUpdate, Timestamp};
+use coterie_common::{CatalogUpdate, Epoch, Instant, Timestamp};
 use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval};
 
 use crate::core::SavedView;
 use crate::tokio_shell::last_data::SaveTimes;
@@ -24,11 +24,14 @@ use crate::tokio_shell::node::Handle;
 
 const HEADER: &[u8] = b"coterie peer view 1\n";
 
-/// The first and the longest pause between two saves. The first ones are short, because a new cluster is still growing.
+/// The shortest pause between two saves of a changing view, and the pause between two saves of an unchanged one.
 const SAVE_INTERVAL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
 
-/// How often a peer records that it reaches a quorum. Its saved view may appear older by that much.
-const CONTACT_INTERVAL: Duration = Duration::from_secs(5);
+/// The average rate of the writes while the view keeps changing. A larger file is saved less often.
+const SAVED_BYTES_PER_SECOND: usize = 100_000;
+
+/// How often a peer looks for a change, and records that it reaches a quorum.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The size above which a file cannot be a view. It is several times that of the largest view and catalog.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -82,26 +85,27 @@ impl ViewFile {
         let mut last_view = peer.view_at_exit().await;
         let listed = self.seeds.clone();
         tokio::spawn(async move {
-            let mut pauses = Backoff::new(SAVE_INTERVAL.0, SAVE_INTERVAL.1);
-            let mut pause = Box::pin(sleep(pauses.next_delay()));
-            let mut contacts = interval(CONTACT_INTERVAL);
-            contacts.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let (clock, mut pace) = (Clock::start(), SavePace::default());
+            let mut checks = interval(CHECK_INTERVAL);
+            checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 tokio::select! {
-                    biased;
-                    last = &mut last_view => return self.save(last.ok().flatten()).await,
-                    _ = contacts.tick() => {
-                        if peer.status().await.is_some_and(|status| status.reaches_quorum) {
-                            self.current_at = wall();
-                        }
-                        continue;
-                    }
-                    () = &mut pause => {}
+                                    biased;
+                                    last = &mut last_view => {
+                 self.save(last.ok().flatten()).await;
+                 return;
                 }
-                let Some(view) = peer.view_to_save().await else {
-                    pause.set(sleep(SAVE_INTERVAL.0));
+                                    _ = checks.tick() => {}
+                                }
+                let Some(status) = peer.status().await else { continue };
+                if status.reaches_quorum {
+                    self.current_at = wall();
+                }
+                let version = (status.epoch_resets, status.view.epoch);
+                if !pace.is_due(clock.now(), version, status.reaches_quorum) {
                     continue;
-                };
+                }
+                let Some(view) = peer.view_to_save().await else { continue };
                 // An operator may have put the current seeds into the list by the next start.
                 let current = peer.seeds().await.unwrap_or_default();
                 self.seeds = listed
@@ -109,22 +113,27 @@ impl ViewFile {
                     .cloned()
                     .chain(current.into_iter().filter(|it| !listed.contains(it)))
                     .collect();
-                self.save(Some(view)).await;
-                pause.set(sleep(pauses.next_delay()));
+                let bytes = self.save(Some(view)).await;
+                pace.record_save(clock.now(), version, bytes);
             }
         })
     }
 
-    /// Replaces the file. Without a complete `view`, the earlier file stays and keeps its age.
-    async fn save(&self, view: Option<SavedView>) {
-        let (Some(view), file) = (view, self.clone()) else { return };
-        let write = move || replace_file(&file.path, &file.encode(&view), Readers::Owner);
-        if let Err(error) = spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into())) {
-            let path = self.path.display();
+    /// Replaces the file, and returns its size. Without a complete `view`, the earlier file stays and keeps its age.
+    async fn save(&self, view: Option<SavedView>) -> Option<usize> {
+        let (view, file) = (view?, self.clone());
+        let write = move || {
+            let bytes = file.encode(&view);
+            replace_file(&file.path, &bytes, Readers::Owner).map(|()| bytes.len())
+        };
+        let written = spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
+        let path = self.path.display();
+        let warn = |error: &io::Error| {
             tracing::warn!(
                 "cannot write {path}, so a restarted peer will have an older view or none: {error}"
             );
-        }
+        };
+        written.inspect_err(warn).ok()
     }
 
     fn encode(&self, saved: &SavedView) -> Vec<u8> {
@@ -134,6 +143,43 @@ impl ViewFile {
             ([wall(), self.current_at], self.seeds.clone(), saved.cluster, roster, services, instances);
         let contents = to_bytes(&contents);
         [HEADER, &digest(&contents), &contents].concat()
+    }
+}
+
+/// The number of a peer's resets of its epochs, and the epoch of its view. Every change of the catalog raises the epoch too.
+type ViewVersion = (u64, Epoch);
+
+/// Decides when the view is saved.
+#[derive(Debug)]
+struct SavePace {
+    saved: Option<ViewVersion>,
+    saved_at: Instant,
+    /// The least time from the last save to the next.
+    pause: Duration,
+    /// Whether the peer reached a quorum at the last check.
+    had_quorum: bool,
+}
+
+impl Default for SavePace {
+    fn default() -> Self {
+        SavePace { saved: None, saved_at: Instant::START, pause: SAVE_INTERVAL.0, had_quorum: false }
+    }
+}
+
+impl SavePace {
+    /// A peer that has just lost the seeds saves at once, because its successor could get no newer view.
+    fn is_due(&mut self, now: Instant, version: ViewVersion, reaches_quorum: bool) -> bool {
+        let has_lost_quorum = std::mem::replace(&mut self.had_quorum, reaches_quorum) && !reaches_quorum;
+        let pause = if self.saved == Some(version) { SAVE_INTERVAL.1 } else { self.pause };
+        has_lost_quorum || now >= self.saved_at + pause
+    }
+
+    /// Records a save of `bytes`, or a failed one. Failures double the pause, because each logs a warning.
+    fn record_save(&mut self, now: Instant, version: ViewVersion, bytes: Option<usize>) {
+        let pause =
+            bytes.map_or(2 * self.pause, |it| Duration::from_secs((it / SAVED_BYTES_PER_SECOND) as u64));
+        self.pause = pause.clamp(SAVE_INTERVAL.0, SAVE_INTERVAL.1);
+        (self.saved, self.saved_at) = (bytes.map(|_| version), now);
     }
 }
 
@@ -168,7 +214,7 @@ pub(in crate::tokio_shell) fn check_round_trip(input: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use coterie_common::{
-        Address, Catalog, Epoch, Incarnation, Member, MemberId, RunId, ServiceInstance, Tags, View, Wire,
+        Address, Catalog, Incarnation, Member, MemberId, RunId, ServiceInstance, Tags, View, Wire,
     };
 
     use super::*;
@@ -201,6 +247,21 @@ mod tests {
         let SavedView { cluster, view, catalog, degrees } = saved();
         assert_eq!((read.cluster, read.view, read.catalog, read.degrees), (cluster, view, catalog, degrees));
         assert!(file(&["c:1"]).decode(&bytes).unwrap_err().contains("other seeds: a:1, b:1"));
+    }
+
+    #[test]
+    fn view_is_saved_after_a_change_at_a_pace_that_follows_its_size() {
+        let at = |seconds| Instant::START + Duration::from_secs(seconds);
+        let first_due = |bytes, epoch, lost_at| {
+            let mut pace = SavePace::default();
+            pace.record_save(at(0), (0, Epoch(1)), bytes);
+            (0..).find(|second| pace.is_due(at(*second), (0, Epoch(epoch)), *second < lost_at))
+        };
+        assert_eq!(first_due(Some(1_000), 1, u64::MAX), Some(600));
+        assert_eq!(first_due(Some(1_000), 2, u64::MAX), Some(5));
+        assert_eq!(first_due(Some(10_000_000), 2, u64::MAX), Some(100));
+        assert_eq!(first_due(Some(10_000_000), 2, 7), Some(7), "the quorum is lost");
+        assert_eq!(first_due(None, 1, u64::MAX), Some(10), "the write has failed");
     }
 
     #[test]
