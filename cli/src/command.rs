@@ -71,6 +71,9 @@ pub enum Command {
     /// On a terminal, the command shows a live table of the nodes and a prompt. Type help at the prompt for the
     /// commands that kill, pause and restart nodes. If stdin or stdout is not a terminal, it prints events as lines.
     ///
+    /// Each peer serves a socket in --dir, such as p1.sock, for programs that use the Go or Node package or HTTP.
+    /// To run tests against a new cluster, add their command, as in `coterie up -- go test ./...`.
+    ///
     /// Exits with status 1 if the cluster does not form within 30 seconds or before --for expires.
     #[command(after_help = "Example:\n  coterie up --peers 9 --kill-after 5s --for 20s")]
     Up(UpArgs),
@@ -513,7 +516,7 @@ impl Command {
             Command::Seed(args) => args.execute(),
             Command::Peer(args) => return args.execute_program(),
             Command::Lead(args) => return lead(args.with_default_files()),
-            Command::Up(args) => block_on(up::run(args)),
+            Command::Up(args) => return up::execute(args),
             Command::Init(args) => args.execute(),
             Command::Members(args) => block_on(members(args)),
             Command::Services(args) => block_on(services(args)),

@@ -125,6 +125,11 @@ impl Directory {
         ))
     }
 
+    /// Returns the `--socket` of the peer with `name`, such as `p1`.
+    pub fn socket_path(&self, name: &str) -> PathBuf {
+        self.path.join(format!("{name}.sock"))
+    }
+
     /// Returns the records of the cluster's nodes.
     pub fn nodes(&self) -> &[NodeRecord] {
         &self.nodes
@@ -190,7 +195,8 @@ impl Directory {
 
     /// Removes the files that the cluster created, and no others.
     fn clear(&mut self) -> io::Result<()> {
-        for node in std::mem::take(&mut self.nodes) {
+        for (name, node) in super::named(std::mem::take(&mut self.nodes)) {
+            remove_if_present(&self.socket_path(&name))?;
             remove_if_present(&node.log)?;
             remove_if_present(&older_log(&node.log))?;
             remove_if_present(&stderr_path(&node))?;

@@ -47,6 +47,10 @@ pub struct Layout {
     pub peer_args: Vec<String>,
     /// Whether this is a demo cluster. Its peers get a `name` tag, and its seeds serve HTTP and forward commands.
     pub is_demo: bool,
+    /// Whether each peer serves a socket at [`Directory::socket_path`].
+    pub has_sockets: bool,
+    /// Whether the nodes have process groups of their own, so that Ctrl-C does not reach them.
+    pub is_detached: bool,
     /// Whether the cluster is secure, with seed keys and a join token.
     pub secure: bool,
     /// The executable that has `seed` and `peer` as commands.
@@ -124,10 +128,21 @@ impl Cluster {
             }
             Role::Seed | Role::Peer => {}
         }
+        if node.record.role() == Role::Peer && self.layout.has_sockets {
+            args.extend([
+                "--socket".to_owned(),
+                self.directory.socket_path(&node.name).display().to_string(),
+            ]);
+        }
         if node.record.role() == Role::Peer && self.directory.token_path().exists() {
             args.extend(["--token-file".to_owned(), self.directory.token_path().display().to_string()]);
         }
-        let program = std::process::Command::new(&self.layout.program);
+        #[cfg_attr(not(unix), expect(unused_mut, reason = "only Unix has process groups"))]
+        let mut program = std::process::Command::new(&self.layout.program);
+        #[cfg(unix)]
+        if self.layout.is_detached {
+            std::os::unix::process::CommandExt::process_group(&mut program, 0);
+        }
         let process = Command::new(program, &node.record, self.directory.path(), &args).spawn()?;
         node.record.pid = Some(process.id());
         node.process = Some(process);
@@ -225,6 +240,8 @@ impl Layout {
             seed_args: Vec::new(),
             peer_args: Vec::new(),
             is_demo: false,
+            has_sockets: false,
+            is_detached: false,
             secure: false,
             program: std::env::current_exe()?,
         })

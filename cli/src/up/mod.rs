@@ -7,9 +7,12 @@ mod command;
 mod election;
 #[doc(hidden)]
 pub mod fuzz;
+#[cfg(unix)]
+mod one_command;
 mod options;
 mod remote_commands;
 mod shard_group;
+mod sockets;
 mod startup;
 mod status;
 mod table;
@@ -18,19 +21,21 @@ mod witness;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use coterie_common::base::clock::{Clock, wall};
 use coterie_common::net::Failure;
 use coterie_common::net::ports;
-use coterie_common::net::process::stop_signal;
+use coterie_common::net::process::{block_on, stop_signal};
 use coterie_common::{Instant, Role};
+use coterie_supervision::child::exit_with;
 use rand::seq::IndexedRandom;
 
 use crate::screen::{Screen, Tone};
 use crate::seed_client::print;
 use command::Action;
-use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent};
+use coterie_local_cluster::{Cluster, Directory, LogEvent};
 use election::{Election, LEADER};
 pub use options::UpArgs;
 use remote_commands::RemoteCommands;
@@ -45,23 +50,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for a death, in addition to one lease, before printing an incomplete timeline.
 const DEATH_TIME_MAX: Duration = Duration::from_secs(15);
 
+/// Runs `coterie up`, and returns its exit code.
+pub fn execute(args: UpArgs) -> ExitCode {
+    let mut status = 0;
+    let result = block_on(async {
+        if args.command.is_empty() {
+            return run(args).await;
+        }
+        cfg_select! {
+            unix => one_command::run(&args).await.map(|it| status = it),
+            _ => Err(Failure::usage("a command needs Unix sockets, which this system lacks")),
+        }
+    });
+    exit_with("coterie", result.map(|()| status))
+}
+
 /// Runs a cluster until `--for` expires, the user quits, or a stop signal arrives.
-pub async fn run(args: UpArgs) -> Result<(), Failure> {
+async fn run(args: UpArgs) -> Result<(), Failure> {
     args.check()?;
-    let directory = if args.fresh { Directory::open_fresh(&args.dir) } else { Directory::open(&args.dir) }?;
+    let directory = if args.fresh { Directory::open_fresh(args.dir()) } else { Directory::open(args.dir()) }?;
     args.check_against(&directory)?;
     let resumed = !directory.nodes().is_empty();
-    let (seeds, peers) = args.counts();
-    let layout = Layout {
-        base_port: args.base_port,
-        // Short epochs are easier to follow.
-        seed_args: [args.times.for_seeds(), vec!["--first-epoch=0".to_owned()]].concat(),
-        peer_args: args.for_peers(),
-        secure: args.secure,
-        is_demo: true,
-        ..Layout::for_current_exe(usize::from(seeds), usize::from(peers))?
-    };
-    let mut cluster = Cluster::prepare(directory, layout)?;
+    // The demo itself needs no socket.
+    let socket_problem = sockets::check(&directory).err();
+    let mut cluster = Cluster::prepare(directory, args.layout(socket_problem.is_none())?)?;
     // With `--base-port`, a seed's HTTP server could otherwise be given the port of a node that starts later.
     let _reserved: Vec<_> =
         cluster.nodes.iter().filter_map(|node| ports::reserve(node.record.address)).collect();
@@ -91,6 +103,7 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
         shard_group: args.shard_group.clone().map(ShardGroup::new),
         args,
         resumed,
+        socket_problem,
     };
     up.print_banner()?;
     let result = up.run_loop().await;
@@ -98,7 +111,7 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
     up.screen.close();
     up.cluster.stop_all();
     if is_terminal {
-        print(&format!("cluster stopped; to resume it, run `coterie up --dir {}`", up.args.dir.display()))?;
+        print(&format!("cluster stopped; to resume it, run `coterie up --dir {}`", up.args.dir().display()))?;
     }
     result
 }
@@ -108,6 +121,8 @@ struct Up {
     args: UpArgs,
     /// Whether the directory already held a cluster.
     resumed: bool,
+    /// Why the peers have no sockets.
+    socket_problem: Option<String>,
     cluster: Cluster,
     /// The commands that arrive from the web page.
     remote_commands: RemoteCommands,

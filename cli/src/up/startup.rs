@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use coterie_common::net::Failure;
 use coterie_common::{Instant, Role, majority};
+use coterie_local_cluster::Cluster;
 use coterie_local_cluster::directory::stderr_path;
 
-use super::Up;
+use super::{Up, sockets};
 
 /// How long the cluster may take to form before the command fails.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Up {
     /// Prints the startup progress if it has changed. Fails on a timeout, or if a required node has exited.
@@ -34,6 +35,7 @@ impl Up {
             let leader = self.board.leader().unwrap_or_default();
             let took = now.since(Instant::START).as_secs_f64();
             self.print_line(format!("formed in {took:.2} s: {} members, leader {leader}", peers.len()))?;
+            self.print_socket()?;
             let serving = running.iter().find_map(|seed| self.cluster.nodes[*seed].record.http.clone());
             let Some(address) = serving else { return Ok(()) };
             self.print_line(format!("web page: http://{address}/"))?;
@@ -45,12 +47,12 @@ impl Up {
         let needed = if is_bootstrapped { peers } else { [seeds, peers].concat() };
         let mut needed = needed.into_iter().filter(|index| !self.disrupted.contains(index));
         if let Some(index) = needed.find(|&index| !self.cluster.is_alive(index)) {
-            return Err(self.early_exit_error(index));
+            return Err(early_exit_error(&self.cluster, index));
         }
         if now >= Instant::START + STARTUP_TIMEOUT && self.disrupted.is_empty() {
             let all = [self.cluster.indexes_of(Role::Seed), self.cluster.indexes_of(Role::Peer)].concat();
             let dead = all.into_iter().find(|&index| !self.cluster.is_alive(index));
-            let dead = dead.map_or_default(|index| format!("; {}", self.early_exit_error(index)));
+            let dead = dead.map_or_default(|index| format!("; {}", early_exit_error(&self.cluster, index)));
             return Err(Failure::running(format!(
                 "timed out after {STARTUP_TIMEOUT:?} while {line}{dead}; see the logs in {}",
                 self.cluster.directory.path().display()
@@ -63,11 +65,23 @@ impl Up {
         Ok(())
     }
 
-    /// Builds the error for a node that exited during startup, from the last line of its stderr.
-    fn early_exit_error(&self, index: usize) -> Failure {
-        let record = &self.cluster.nodes[index].record;
-        let stderr = std::fs::read_to_string(stderr_path(record)).unwrap_or_default();
-        let last = stderr.lines().last().unwrap_or("no output on stderr");
-        Failure::running(format!("{} {} exited: {last}", record.role, record.address))
+    /// Names the socket through which a program can use the cluster.
+    fn print_socket(&mut self) -> Result<(), Failure> {
+        if self.cluster.indexes_of(Role::Peer).is_empty() {
+            return Ok(());
+        }
+        let path = self.cluster.directory.socket_path(sockets::FIRST_PEER);
+        self.print_line(match &self.socket_problem {
+            Some(problem) => format!("no socket for programs: {problem}"),
+            None => format!("socket for programs: {}", path.display()),
+        })
     }
+}
+
+/// Builds the error for a node that exited during startup, from the last line of its stderr.
+pub(super) fn early_exit_error(cluster: &Cluster, index: usize) -> Failure {
+    let record = &cluster.nodes[index].record;
+    let stderr = std::fs::read_to_string(stderr_path(record)).unwrap_or_default();
+    let last = stderr.lines().last().unwrap_or("no output on stderr");
+    Failure::running(format!("{} {} exited: {last}", record.role, record.address))
 }

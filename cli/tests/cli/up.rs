@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -381,4 +382,46 @@ fn up_shows_the_takeover_of_an_election() {
         let output = run(&[&["up", "--dir", run_dir.to_str().unwrap()], options].concat());
         assert!(output.status.code() == Some(2) && stderr(&output).contains(error), "{output:?}");
     }
+}
+
+#[test]
+fn up_names_a_socket_and_runs_without_one_in_a_long_path() {
+    let directory = tempfile::tempdir().unwrap();
+    let (up, mut lines) = start(&directory.path().join("run"), &[]);
+    let socket = lines.find_map(|line| Some(line.strip_prefix("socket for programs: ")?.to_owned())).unwrap();
+    UnixStream::connect(socket).unwrap();
+    stop_up(up);
+    let long = directory.path().join("a".repeat(120));
+    assert!(run_until(&long, &["--peers", "1"], "web page").contains("no socket for programs: "));
+}
+
+#[test]
+fn up_runs_a_command_against_a_new_cluster_and_returns_its_status() {
+    let program = command().get_program().to_str().unwrap().to_owned();
+    let script =
+        r#"test -S "$COTERIE_SOCKET" && "$0" members --format csv >&2 && echo "$COTERIE_SOCKET"; exit 7"#;
+    for options in [&[][..], &["--secure", "--seeds=3", "--peers=2"]] {
+        let output = run(&[&["up"], options, &["--", "sh", "-c", script, &program]].concat());
+        assert_eq!(output.status.code(), Some(7), "{}", stderr(&output));
+        assert!(stderr(&output).contains("name=p1"), "{}", stderr(&output));
+        let socket = stdout(&output);
+        assert!(socket.ends_with("/p1.sock\n") && socket.lines().count() == 1, "{socket}");
+        assert!(!Path::new(&socket).parent().unwrap().exists(), "the directory is temporary");
+    }
+    let missing = run(&["up", "--", "no-such-program"]);
+    assert!(missing.status.code() == Some(127) && stderr(&missing).contains("cannot run no-such-program"));
+}
+
+#[test]
+fn up_with_a_command_keeps_an_existing_cluster_and_forwards_a_stop() {
+    let directory = tempfile::tempdir().unwrap();
+    let with_directory = ["up", "--dir", directory.path().to_str().unwrap(), "--"];
+    let mut up = command();
+    up.args(with_directory).args(["sh", "-c", "echo started; exec sleep 60"]).stdout(Stdio::piped());
+    let mut up = up.spawn().unwrap();
+    assert_eq!(BufReader::new(up.stdout.take().unwrap()).lines().next().unwrap().unwrap(), "started");
+    signal(up.id().into(), Signal::TERM);
+    assert_eq!(up.wait().unwrap().code(), Some(143));
+    let again = run(&[&with_directory[..], &["true"]].concat());
+    assert!(again.status.code() == Some(2) && stderr(&again).contains("already holds a cluster"));
 }

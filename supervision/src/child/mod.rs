@@ -61,6 +61,7 @@ pub use {
     init::{Terminal, run_as_init},
     launcher::{Launcher, check_program},
     orphans::{is_init, reap_orphans},
+    reaper::shell_status,
     rustix::process::Signal,
     signals::{Request, Signals, suspend},
     tree::{Outcome, StatementSender, Tree},

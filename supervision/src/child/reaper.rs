@@ -214,7 +214,7 @@ pub(super) fn killed() -> ExitStatus {
 }
 
 /// Returns the status that a shell reports, which is 128 plus the signal's number if a signal has ended the process.
-pub(super) fn shell_status(status: ExitStatus) -> u8 {
+pub fn shell_status(status: ExitStatus) -> u8 {
     let code = status.code().or_else(|| Some(128 + status.signal()?));
     code.and_then(|code| code.try_into().ok()).unwrap_or(u8::MAX)
 }

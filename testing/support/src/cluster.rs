@@ -71,6 +71,8 @@ impl TestCluster {
             peer_args: owned(peer_args),
             program: program(),
             is_demo: false,
+            has_sockets: false,
+            is_detached: false,
             secure: false,
         };
         Self::from_layout(files, layout)
