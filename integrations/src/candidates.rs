@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::base::limits::{HTTP_CANDIDATE_RENEWAL, HTTP_CANDIDATE_TTL};
 use coterie_common::net::platform::Process;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -25,6 +26,34 @@ pub enum CandidateTarget {
         /// Its number of shards.
         shards: u32,
     },
+}
+
+/// The times of one candidate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CandidateTimes {
+    /// The time without a request after which the candidate ends.
+    pub ttl: Duration,
+    /// The longest time for which one renewal lets the client act.
+    pub renewal: Duration,
+    /// The longest time between two heartbeats. A client survives a pause of `ttl` less this time.
+    pub heartbeat: Duration,
+}
+
+impl CandidateTimes {
+    /// The number of heartbeats within one renewal. A client can then be late for one without a gap in its work.
+    pub const HEARTBEATS_PER_RENEWAL: u32 = 3;
+
+    /// The times of a client that names no TTL.
+    pub const DEFAULT: Self = CandidateTimes {
+        ttl: HTTP_CANDIDATE_TTL,
+        renewal: HTTP_CANDIDATE_RENEWAL,
+        heartbeat: Duration::from_secs(1),
+    };
+
+    /// Returns the times of a client that has chosen `ttl`. Its renewals last that long.
+    pub fn with_ttl(ttl: Duration) -> Self {
+        CandidateTimes { ttl, renewal: ttl, heartbeat: ttl / Self::HEARTBEATS_PER_RENEWAL }
+    }
 }
 
 /// A leadership or a shard that a candidate holds.
@@ -118,13 +147,13 @@ pub enum CandidateError {
 
 /// The candidates that a peer runs for its HTTP clients. No method may wait for a thread of low priority.
 pub trait CandidateApi: fmt::Debug + Send + Sync {
-    /// Starts a candidate, which ends if its client is silent for `ttl` or if the receiver is dropped.
+    /// Starts a candidate, which ends if its client is silent for its TTL or if the receiver is dropped.
     ///
     /// If the client has declared that its work ends with `process`, no successor waits beyond that exit.
     fn start(
         &self,
         target: CandidateTarget,
-        ttl: Duration,
+        times: CandidateTimes,
         process: Option<Arc<Process>>,
     ) -> NodeFuture<Result<mpsc::Receiver<CandidateEvent>, CandidateError>>;
 
@@ -134,6 +163,9 @@ pub trait CandidateApi: fmt::Debug + Send + Sync {
 
     /// Gives up the holdings of the `stopped` work. If one of them is not held, it gives up none.
     fn release(&self, id: &str, stopped: Vec<StoppedWork>) -> NodeFuture<Result<(), CandidateError>>;
+
+    /// Gives the candidate no further work, and ends it when the client has released all that it holds.
+    fn stop(&self, id: &str) -> NodeFuture<Result<(), CandidateError>>;
 
     /// Ends the candidate at once, because the client has stopped all its work.
     fn withdraw(&self, id: &str) -> NodeFuture<Result<(), CandidateError>>;

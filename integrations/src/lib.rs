@@ -43,7 +43,9 @@ mod versions;
 #[cfg(test)]
 use coterie_test_support as _;
 
-pub use candidates::{CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Holding, StoppedWork};
+pub use candidates::{
+    CandidateApi, CandidateError, CandidateEvent, CandidateTarget, CandidateTimes, Holding, StoppedWork,
+};
 pub use confirmed::query_confirmation_times;
 pub use consul::open_services_directory;
 pub use coterie_common::health::metric::{Metric, MetricDescription};

@@ -257,7 +257,7 @@ impl IntegrationArgs {
 }
 
 #[cfg(unix)]
-fn bind_socket(path: &Path) -> Result<std::os::unix::net::UnixListener, Failure> {
+fn bind_socket(path: &Path) -> Result<crate::http::connections::socket::SocketFile, Failure> {
     let bound = crate::http::connections::socket::bind(path);
     bound.map_err(|problem| Failure::running(format!("--socket {}: {problem}", path.display())))
 }

@@ -48,7 +48,7 @@ pub(crate) struct BoundHttp {
     pub(crate) api: Option<Bound>,
     /// The listener of `--socket`.
     #[cfg(unix)]
-    pub(crate) socket: Option<std::os::unix::net::UnixListener>,
+    pub(crate) socket: Option<crate::http::connections::socket::SocketFile>,
     /// The listener of `--http-monitor`.
     pub(crate) monitor: Option<Bound>,
     /// The listener of `--consul`.
@@ -109,12 +109,11 @@ impl BoundHttp {
             connections.spawn(Server { port, security, tls, dispatcher }.run(tcp::adopt(listener)?));
         }
         #[cfg(unix)]
-        if let Some(listener) = self.socket {
+        if let Some(socket) = self.socket {
             let connections = spawn_thread("socket")?;
             let _inside = connections.enter();
-            let listener = tokio::net::UnixListener::from_std(listener)?;
             let dispatcher = dispatcher.with_background(runtime.clone());
-            connections.spawn(crate::http::connections::socket::run(dispatcher, self.security, listener));
+            connections.spawn(crate::http::connections::socket::serve(dispatcher, self.security, socket)?);
         }
         if let Some(listener) = self.monitor {
             tracing::info!("--http-monitor listens at {}", listener.local_addr()?);

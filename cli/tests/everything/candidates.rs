@@ -61,3 +61,10 @@ pub(super) fn withdraw(fixture: &mut Fixture, name: &str) {
     assert_eq!(leader.withdraw(), 204);
     leader.expect_loss("withdrawn");
 }
+
+pub(super) fn stop(fixture: &mut Fixture, name: &str) {
+    let (leader, line) = lead(fixture, ELECTION);
+    assert_needs_token(fixture, name, &leader);
+    assert_eq!([leader.stop(), leader.release(&line.json)], [204, 204]);
+    leader.expect_loss("withdrawn");
+}

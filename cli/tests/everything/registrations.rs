@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::fixture::{Fixture, WEB, fits};
+use super::fixture::{Fixture, HTTP_TOKEN, WEB, fits};
+use crate::common::attachment::Attachment;
 use crate::common::http::{get, http_request, json};
 
 const PATH: &str = "/v1/registrations/api-1";
@@ -63,5 +64,16 @@ pub(super) fn deregister(fixture: &mut Fixture, name: &str) {
     write(fixture, &format!("PUT {PATH}"), DEFINITION);
     write(fixture, name, "");
     assert_eq!(get(fixture.http(WEB), PATH).0, 404);
+    fixture.wait_for_json("GET /v1/services/api", &json!({"instances": []}));
+}
+
+pub(super) fn attach(fixture: &mut Fixture, name: &str) {
+    assert_eq!(http_request(fixture.http(WEB), &format!("{name} HTTP/1.1"), DEFINITION).0, 403);
+    assert_eq!(fixture.write(0, name, DEFINITION).0, 404);
+    let header = format!("\r\nAuthorization: Bearer {HTTP_TOKEN}");
+    let process = Attachment::start(fixture.http(WEB), "", &DEFINITION.parse().unwrap(), &header);
+    assert_eq!(process.report("healthy"), 204);
+    fixture.wait_for_json("GET /v1/services/api", &json!({"instances": [{"healthy": true}]}));
+    assert_eq!(process.detach(), 204);
     fixture.wait_for_json("GET /v1/services/api", &json!({"instances": []}));
 }

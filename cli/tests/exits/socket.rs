@@ -1,7 +1,9 @@
 //! `peer --socket`: its access rules, and the members that name it as their witness.
 
+use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Read, Write};
-use std::os::unix::net::UnixStream;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -44,6 +46,7 @@ fn socket_allows_programs_without_a_secret_and_no_operator() {
         ("GET /v1/members", "", "", "200 OK"),
         ("PUT /v1/registrations/a", "", web, "204 No Content"),
         ("DELETE /v1/registrations/a", "", "", "204 No Content"),
+        ("POST /v1/attachments", "", web, "exactly one check"),
         ("POST /v1/candidates/00/renew", "", "", "this candidate has ended or is unknown"),
         (&declare(pid + 1), "", "", &format!("but process {pid} has connected")),
         ("POST /v1/leave", "", "", "--socket allows only"),
@@ -64,6 +67,22 @@ fn socket_allows_programs_without_a_secret_and_no_operator() {
     let seeds = seed_list_path(cluster.path());
     let second = run(&["peer", "127.0.0.1:1", "--config", seeds.to_str().unwrap(), &option(&socket)]);
     assert!(String::from_utf8(second.stderr).unwrap().contains("another process listens there"));
+}
+
+#[test]
+fn deleted_socket_returns_with_its_mode() {
+    let (mut cluster, files) = (form(true), tempfile::tempdir().unwrap());
+    let socket = files.path().join("peer.sock");
+    // The peer keeps the mode of an abandoned socket.
+    drop(UnixListener::bind(&socket).unwrap());
+    fs::set_permissions(&socket, Permissions::from_mode(0o666)).unwrap();
+    add_peer(&mut cluster, &[&option(&socket)]);
+    for _ in 0..2 {
+        fs::remove_file(&socket).unwrap();
+        wait_until("the new socket", || UnixStream::connect(&socket).is_ok());
+        assert!(exchange(&socket, "GET /health HTTP/1.0\r\n\r\n").contains("200 OK"));
+        assert_eq!(socket.metadata().unwrap().mode() & 0o777, 0o666);
+    }
 }
 
 #[test]

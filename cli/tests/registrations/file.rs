@@ -57,7 +57,7 @@ fn registrations_survive_a_kill_and_a_leave() {
     fixture.wait_for(&restored);
 
     fs::write(&file, "another program's text").unwrap();
-    expect(fixture.http(), "DELETE /v1/registrations/b", "", 500, "a restart would lose it");
+    expect(fixture.http(), "DELETE /v1/registrations/b", "", 200, "a restart would lose it");
     fixture.wait_for(&["a unhealthy", "c healthy draining"]);
     wait_until("the warning", || fixture.cluster.stderr().contains("the registrations are not saved"));
     assert_eq!(fs::read_to_string(&file).unwrap(), "another program's text");

@@ -1,5 +1,6 @@
 //! Programs register instances at a peer over HTTP. Another member observes the catalog.
 
+mod attached;
 #[cfg(feature = "consul")]
 mod consul;
 #[cfg(all(unix, feature = "consul"))]

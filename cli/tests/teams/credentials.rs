@@ -119,7 +119,8 @@ const WRITE_ROUTES: &str = "POST /v1/broadcast, POST /v1/orders, POST /v1/leave,
     PATCH /v1/tags, POST /v1/elections/{name}/candidates, POST /v1/shard-groups/{name}/candidates, \
     POST /v1/candidates/{id}/renew, POST /v1/candidates/{id}/release, DELETE /v1/candidates/{id}, \
     PUT /v1/registrations/{id}, DELETE /v1/registrations/{id}, PUT /v1/registrations/{id}/health, \
-    PUT /v1/registrations/{id}/drain, DELETE /v1/registrations/{id}/drain";
+    PUT /v1/registrations/{id}/drain, DELETE /v1/registrations/{id}/drain, POST /v1/attachments, \
+    POST /v1/candidates/{id}/stop";
 
 /// One layer guards every path of Consul's port, including an unknown one.
 const CONSUL_READS: &str = "GET /v1/catalog/nodes, GET /v1/unknown";

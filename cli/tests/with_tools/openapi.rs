@@ -35,8 +35,8 @@ fn responses_match_openapi_document() {
         // A generated registration could make a peer send checks to any host. A seed refuses every registration.
         if at == peer {
             command.args(["--exclude-name", "PUT /v1/registrations/{id}"]);
-            // This stream never ends either, but a seed refuses it.
-            command.args(["--exclude-path", "/v1/messages"]);
+            // These streams never end either, but a seed refuses them.
+            command.args(["--exclude-path", "/v1/messages", "--exclude-path", "/v1/attachments"]);
         }
         command.args(["--max-examples", "20", "--phases", "examples,coverage,fuzzing", "--seed", "1"]);
         let output = command.arg(format!("http://{at}/openapi.json")).output().unwrap();

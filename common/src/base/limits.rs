@@ -482,9 +482,12 @@ pub const RELEASE_WARNING_AFTER: Duration = Duration::from_secs(30);
 /// How long the seeds keep a shard group or an election whose last candidate has failed, so that operators see its outage.
 pub const EMPTY_GROUP_KEPT_FOR: Duration = Duration::from_secs(3_600);
 
-/// The default time without a renewal after which an HTTP client's candidate ends. It outlasts most pauses for garbage
-/// collection.
-pub const HTTP_CANDIDATE_TTL: Duration = Duration::from_secs(5);
+/// The default time without a renewal after which an HTTP client's candidate ends. It equals the default lease, so a client
+/// survives the same pause as a member.
+pub const HTTP_CANDIDATE_TTL: Duration = Duration::from_secs(10);
+
+/// The longest renewal under the default TTL. The successor of a killed client may wait for that long.
+pub const HTTP_CANDIDATE_RENEWAL: Duration = Duration::from_millis(4_500);
 
 /// The times that an HTTP client may choose instead. They are those of a lease.
 pub const HTTP_CANDIDATE_TTL_RANGE: std::ops::RangeInclusive<Duration> = LEASE_RANGE;

@@ -104,9 +104,12 @@ fn is_on_socket(request: &Parts) -> bool {
     request.extensions.get::<Endpoints>().is_some_and(|ends| ends.port == Port::Socket)
 }
 
+/// The path at which a process attaches to an instance.
+pub(super) const ATTACHMENTS_PATH: &str = "/v1/attachments";
+
 /// Whether `--socket` allows writes to `path`. A new route is refused there until this function names it.
 pub(super) fn is_for_programs(path: &str) -> bool {
-    is_candidate_path(path) || path.starts_with("/v1/registrations/")
+    is_candidate_path(path) || path == ATTACHMENTS_PATH || path.starts_with("/v1/registrations/")
 }
 
 /// Returns the secrets in the file of `--http-token` or `--http-read-token`, one per line.

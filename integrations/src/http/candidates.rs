@@ -1,7 +1,6 @@
 //! The routes with which a client campaigns in an election or owns shards, through a peer.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Json;
 use axum::body::Body;
@@ -10,7 +9,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use coterie_common::base::limits::{GROUP_SHARDS_MAX, HTTP_CANDIDATE_TTL, HTTP_CANDIDATE_TTL_RANGE};
+use coterie_common::base::limits::{GROUP_SHARDS_MAX, HTTP_CANDIDATE_TTL_RANGE};
 use coterie_common::base::log_event::escape_controls;
 use coterie_common::net::options::parse_any_duration;
 use coterie_common::net::platform::Process;
@@ -21,7 +20,9 @@ use humantime::format_duration;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::candidates::{CandidateApi, CandidateError, CandidateEvent, CandidateTarget, StoppedWork};
+use crate::candidates::{
+    CandidateApi, CandidateError, CandidateEvent, CandidateTarget, CandidateTimes, StoppedWork,
+};
 use crate::http::body::RequestBody;
 use crate::http::client::Client;
 use crate::http::elections::ElectionName;
@@ -122,7 +123,8 @@ impl From<CandidateError> for Problem {
     params(
         ("name" = inline(ElectionName), Path, description = "The name of the election, for example `scheduler`"),
         ("ttl" = Option<String>, Query, pattern = "^([2-9][0-9]{2}ms|([1-9]|[1-5][0-9]|60)s)$",
-            description = "The time without a renewal after which the candidate ends, from `200ms` to `60s`. Default: `5s`"),
+            description = "The time without a renewal after which the candidate ends, from `200ms` to `60s`. Renewals then last that long. \
+                Default: `10s`, with renewals of 4.5 s"),
         ("ends_with_pid" = Option<u32>, Query, minimum = 1, maximum = 4_294_967_295_usize,
             description = "The client's own process ID. It declares that the work ends with this process, so that no successor \
                 waits after its exit. It needs a direct connection to the peer's `--socket`")
@@ -140,10 +142,10 @@ pub(crate) async fn start_campaign(
     let Path(name) = path?;
     check_name(&name).map_err(|error| Problem::bad_request(error.to_string()))?;
     let Query(query) = query?;
-    let ttl = parse_ttl(query.ttl.as_deref())?;
+    let times = parse_ttl(query.ttl.as_deref())?;
     let process = client.declare(query.ends_with_pid)?;
     check_empty(&body)?;
-    stream(candidates, CandidateTarget::Election(name), ttl, process).await
+    stream(candidates, CandidateTarget::Election(name), times, process).await
 }
 
 /// Own shards of a group
@@ -158,7 +160,8 @@ pub(crate) async fn start_campaign(
         ("shards" = u32, Query, minimum = 1, maximum = 16_384,
             description = "The number of shards in the group. All its candidates must give the same number"),
         ("ttl" = Option<String>, Query, pattern = "^([2-9][0-9]{2}ms|([1-9]|[1-5][0-9]|60)s)$",
-            description = "The time without a renewal after which the candidate ends, from `200ms` to `60s`. Default: `5s`"),
+            description = "The time without a renewal after which the candidate ends, from `200ms` to `60s`. Renewals then last that long. \
+                Default: `10s`, with renewals of 4.5 s"),
         ("ends_with_pid" = Option<u32>, Query, minimum = 1, maximum = 4_294_967_295_usize,
             description = "The client's own process ID. It declares that the work ends with this process, so that no successor \
                 waits after its exit. It needs a direct connection to the peer's `--socket`")
@@ -181,10 +184,10 @@ pub(crate) async fn start_candidacy(
         ))
     })?;
     check_group(&name, shards).map_err(|rejection| Problem::bad_request(rejection.detail))?;
-    let ttl = parse_ttl(query.ttl.as_deref())?;
+    let times = parse_ttl(query.ttl.as_deref())?;
     let process = client.declare(query.ends_with_pid)?;
     check_empty(&body)?;
-    stream(candidates, CandidateTarget::ShardGroup { name, shards }, ttl, process).await
+    stream(candidates, CandidateTarget::ShardGroup { name, shards }, times, process).await
 }
 
 /// Renew a candidate
@@ -233,6 +236,24 @@ pub(crate) async fn release_holding(
     Ok(StatusCode::NO_CONTENT)
 }
 
+/// Take no further work
+///
+/// A stopping client sends this first, and then releases each shard as soon as its work has ended. The candidate ends when
+/// it holds nothing.
+#[utoipa::path(
+    post,
+    path = "/v1/candidates/{id}/stop",
+    params(("id" = String, Path, description = "The ID in the first line of the candidate's stream")),
+    responses((status = 204, description = "The candidate gets no further work"), Problem)
+)]
+pub(crate) async fn stop_candidate(
+    State(shared): State<HttpState>,
+    path: Result<Path<String>, PathRejection>,
+) -> Result<StatusCode, Problem> {
+    candidates_of(&shared)?.stop(&path?.0).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
 /// Withdraw a candidate
 ///
 /// Releases all that the candidate holds, and ends it. Stop all its work first, because the successors start at once.
@@ -255,13 +276,15 @@ fn candidates_of(shared: &HttpState) -> Result<&dyn CandidateApi, Problem> {
     shared.node.candidates().ok_or_else(not_a_peer)
 }
 
-pub(super) fn parse_ttl(text: Option<&str>) -> Result<Duration, Problem> {
-    let Some(text) = text else { return Ok(HTTP_CANDIDATE_TTL) };
+pub(super) fn parse_ttl(text: Option<&str>) -> Result<CandidateTimes, Problem> {
+    let Some(text) = text else { return Ok(CandidateTimes::DEFAULT) };
     let range = HTTP_CANDIDATE_TTL_RANGE;
-    parse_any_duration(text).ok().filter(|ttl| range.contains(ttl)).ok_or_else(|| {
-        let (least, most) = (format_duration(*range.start()), range.end().as_secs());
-        Problem::bad_request(format!("invalid ttl={text}; use a duration from {least} to {most}s"))
-    })
+    parse_any_duration(text).ok().filter(|ttl| range.contains(ttl)).map(CandidateTimes::with_ttl).ok_or_else(
+        || {
+            let (least, most) = (format_duration(*range.start()), range.end().as_secs());
+            Problem::bad_request(format!("invalid ttl={text}; use a duration from {least} to {most}s"))
+        },
+    )
 }
 
 /// Rejects a body, so that options in it are not silently ignored.
@@ -276,10 +299,10 @@ fn check_empty(body: &[u8]) -> Result<(), Problem> {
 async fn stream(
     candidates: &dyn CandidateApi,
     target: CandidateTarget,
-    ttl: Duration,
+    times: CandidateTimes,
     process: Option<Arc<Process>>,
 ) -> Result<Response, Problem> {
-    let lines = unfold(candidates.start(target, ttl, process).await?, |mut events| async move {
+    let lines = unfold(candidates.start(target, times, process).await?, |mut events| async move {
         let mut batch = Vec::new();
         events.recv_many(&mut batch, LINES_PER_WRITE_MAX).await;
         let text: String = batch.iter().filter_map(line).collect();
@@ -288,7 +311,8 @@ async fn stream(
     Ok(([(CONTENT_TYPE, JSON_LINES)], Body::from_stream(lines)).into_response())
 }
 
-fn line(event: &CandidateEvent) -> Option<String> {
+/// Returns one line of a stream.
+pub(super) fn line(event: &impl Serialize) -> Option<String> {
     Some(format!("{}\n", escape_controls(&serde_json::to_string(event).ok()?)))
 }
 

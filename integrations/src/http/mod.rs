@@ -14,6 +14,7 @@
 
 pub(crate) mod access;
 pub(crate) mod agreement;
+pub(crate) mod attachments;
 pub(crate) mod body;
 pub(crate) mod candidates;
 pub(crate) mod certificate;

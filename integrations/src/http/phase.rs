@@ -81,10 +81,13 @@ impl Dispatcher {
         matches!(&*self.phase.borrow(), Phase::Running(state) if state.node.candidates().is_some_and(|it| it.contains(id)))
     }
 
-    /// Returns the number of candidates that the node runs for HTTP clients.
-    pub(crate) fn candidate_count(&self) -> usize {
+    /// Returns the number of candidates and attachments of HTTP clients. Each keeps a stream open.
+    pub(crate) fn program_streams(&self) -> usize {
         match &*self.phase.borrow() {
-            Phase::Running(state) => state.node.candidates().map_or(0, CandidateApi::count),
+            Phase::Running(state) => {
+                let attachments = state.node.registrations().map_or(0, |it| it.attachment_count());
+                state.node.candidates().map_or(0, CandidateApi::count) + attachments
+            }
             Phase::Opening | Phase::Waiting(_) => 0,
         }
     }

@@ -6,13 +6,14 @@ use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use coterie_common::Health;
 use coterie_common::base::text;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::http::access::Requester;
+use crate::http::access::{ATTACHMENTS_PATH, Requester};
 use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
@@ -120,6 +121,11 @@ pub(crate) struct ReportQuery {
 }
 
 #[derive(Debug, Deserialize)]
+pub(crate) struct RemovalQuery {
+    check: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
 pub(crate) struct DrainQuery {
     #[serde(default)]
     reason: String,
@@ -141,12 +147,32 @@ impl From<RegistrationError> for Problem {
     }
 }
 
-/// Returns whether `path` takes the reports of a TTL check. A report that waits behind other requests fails the check.
-pub(crate) fn is_report_path(path: &str) -> bool {
-    path.strip_prefix("/v1/registrations/").is_some_and(|rest| rest.ends_with("/health"))
+/// The answer to a change that is in effect, but that the peer could not save.
+#[derive(Debug, Serialize, ToSchema)]
+struct WarningJson {
+    /// A description for people. Its wording may change between releases.
+    warning: String,
 }
 
-fn store(shared: &HttpState) -> Result<Registrations, Problem> {
+/// Answers a change. One that only the file lacks has succeeded, because a client that repeats it gains nothing.
+fn acknowledge(result: Result<(), RegistrationError>) -> Result<Response, Problem> {
+    match result {
+        Ok(()) => Ok(StatusCode::NO_CONTENT.into_response()),
+        Err(error @ RegistrationError::NotSaved(_)) => {
+            Ok(Json(WarningJson { warning: error.to_string() }).into_response())
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns whether `path` takes the reports of a TTL check, or shows that a process runs. A report that waits behind other
+/// requests fails the check.
+pub(crate) fn is_report_path(path: &str) -> bool {
+    path == ATTACHMENTS_PATH
+        || path.strip_prefix("/v1/registrations/").is_some_and(|rest| rest.ends_with("/health"))
+}
+
+pub(super) fn store(shared: &HttpState) -> Result<Registrations, Problem> {
     let not_a_peer =
         || Problem::not_found("only `coterie peer` takes registrations; send this request to a peer");
     shared.node.registrations().ok_or_else(not_a_peer)
@@ -158,6 +184,15 @@ fn parse<T: DeserializeOwned>(body: &[u8], example: &str) -> Result<T, Problem> 
         text::decode(body).map_err(|error| Problem::bad_request(format!("the request body {error}")))?;
     serde_json::from_str(&text)
         .map_err(|error| Problem::bad_request(format!("{error}; send a JSON object such as {example}")))
+}
+
+pub(super) fn parse_definition(body: &[u8]) -> Result<Definition, Problem> {
+    parse(body, r#"{"service": "web", "port": 8000, "checks": [{"ttl": "10s"}]}"#)
+}
+
+/// Applies the limits of this API. The store also accepts the names and the size of Consul's.
+pub(super) fn check_definition(id: &str, definition: &Definition) -> Result<(), RegistrationError> {
+    Ok(definition.to_instance(id, Health::Healthy).check()?)
 }
 
 /// List the instances that are registered at this peer
@@ -195,35 +230,50 @@ pub(crate) async fn registration(
     path = "/v1/registrations/{id}",
     params(("id" = String, Path, description = "The ID of the instance, which is unique on this peer")),
     request_body(content = Definition, content_type = "application/json"),
-    responses((status = 204, description = "The catalog has the instance"), Problem)
+    responses(
+        (status = 204, description = "The catalog has the instance"),
+        (status = 200, description = "The same, but a restart would lose the change", body = WarningJson),
+        Problem
+    )
 )]
 pub(crate) async fn register(
     State(shared): State<HttpState>,
     id: Id,
     RequestBody(body): RequestBody,
-) -> Result<StatusCode, Problem> {
+) -> Result<Response, Problem> {
     let store = store(&shared)?;
-    let definition: Definition =
-        parse(&body, r#"{"service": "web", "port": 8000, "checks": [{"ttl": "10s"}]}"#)?;
+    let definition = parse_definition(&body)?;
     let id = id?;
-    // The store also accepts the names and the size of Consul's API.
-    definition.to_instance(&id, Health::Healthy).check().map_err(RegistrationError::from)?;
-    store.register(&Instance(id.0), definition, OtherChecks::Remove).await?;
-    Ok(StatusCode::NO_CONTENT)
+    check_definition(&id, &definition)?;
+    acknowledge(store.register(&Instance(id.0), definition, OtherChecks::Remove).await)
 }
 
 /// Deregister an instance
 ///
-/// The response follows the commit.
+/// The response follows the commit. An attached process names its check, and the instance stays while another is attached.
 #[utoipa::path(
     delete,
     path = "/v1/registrations/{id}",
-    params(("id" = String, Path, description = "The ID of the instance")),
-    responses((status = 204, description = "The catalog no longer has the instance"), Problem)
+    params(
+        ("id" = String, Path, description = "The ID of the instance"),
+        ("check" = Option<String>, Query, description = "The check in the first line of the process's attachment"),
+    ),
+    responses(
+        (status = 204, description = "The catalog no longer has the instance, or the process is detached"),
+        (status = 200, description = "The same, but a restart would lose the change", body = WarningJson),
+        Problem
+    )
 )]
-pub(crate) async fn deregister(State(shared): State<HttpState>, id: Id) -> Result<StatusCode, Problem> {
-    store(&shared)?.deregister(&Instance(id?.0)).await?;
-    Ok(StatusCode::NO_CONTENT)
+pub(crate) async fn deregister(
+    State(shared): State<HttpState>,
+    id: Id,
+    query: Result<Query<RemovalQuery>, QueryRejection>,
+) -> Result<Response, Problem> {
+    let (store, id) = (store(&shared)?, Instance(id?.0));
+    acknowledge(match &query?.check {
+        Some(check) => store.detach(&id, check).await,
+        None => store.deregister(&id).await,
+    })
 }
 
 /// Report the result of a TTL check
@@ -270,16 +320,19 @@ pub(crate) async fn report(
         ("id" = String, Path, description = "The ID of the instance"),
         ("reason" = Option<String>, Query, description = "A text for people"),
     ),
-    responses((status = 204, description = "The instance is draining"), Problem)
+    responses(
+        (status = 204, description = "The instance is draining"),
+        (status = 200, description = "The same, but a restart would lose the change", body = WarningJson),
+        Problem
+    )
 )]
 pub(crate) async fn drain_instance(
     State(shared): State<HttpState>,
     id: Id,
     Requester(claim): Requester,
     query: Result<Query<DrainQuery>, QueryRejection>,
-) -> Result<StatusCode, Problem> {
-    store(&shared)?.set_drain(&Instance(id?.0), Some(query?.0.reason), &claim).await?;
-    Ok(StatusCode::NO_CONTENT)
+) -> Result<Response, Problem> {
+    acknowledge(store(&shared)?.set_drain(&Instance(id?.0), Some(query?.0.reason), &claim).await)
 }
 
 /// End the maintenance mode of one instance
@@ -289,13 +342,16 @@ pub(crate) async fn drain_instance(
     delete,
     path = "/v1/registrations/{id}/drain",
     params(("id" = String, Path, description = "The ID of the instance")),
-    responses((status = 204, description = "The instance is not draining"), Problem)
+    responses(
+        (status = 204, description = "The instance is not draining"),
+        (status = 200, description = "The same, but a restart would lose the change", body = WarningJson),
+        Problem
+    )
 )]
 pub(crate) async fn end_instance_drain(
     State(shared): State<HttpState>,
     id: Id,
     Requester(claim): Requester,
-) -> Result<StatusCode, Problem> {
-    store(&shared)?.set_drain(&Instance(id?.0), None, &claim).await?;
-    Ok(StatusCode::NO_CONTENT)
+) -> Result<Response, Problem> {
+    acknowledge(store(&shared)?.set_drain(&Instance(id?.0), None, &claim).await)
 }

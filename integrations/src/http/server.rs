@@ -21,9 +21,9 @@ use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::http::{
-    agreement, candidates, deaths, elections, epochs, events, history, login, members, messages, metrics,
-    orders, overlay, own_state, problems, prometheus, proxies, registrations, seeds, services, shard_groups,
-    shard_owners, versions,
+    agreement, attachments, candidates, deaths, elections, epochs, events, history, login, members, messages,
+    metrics, orders, overlay, own_state, problems, prometheus, proxies, registrations, seeds, services,
+    shard_groups, shard_owners, versions,
 };
 use crate::ui;
 
@@ -62,6 +62,7 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(candidates::start_candidacy))
         .routes(routes!(candidates::renew_candidate))
         .routes(routes!(candidates::release_holding))
+        .routes(routes!(candidates::stop_candidate))
         .routes(routes!(candidates::withdraw_candidate))
         .routes(routes!(deaths::deaths))
         .routes(routes!(deaths::death))
@@ -83,6 +84,7 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(registrations::registrations))
         .routes(routes!(registrations::registration, registrations::register, registrations::deregister))
         .routes(routes!(registrations::report))
+        .routes(routes!(attachments::attach))
         .routes(routes!(registrations::drain_instance, registrations::end_instance_drain))
         .split_for_parts();
     document.info = Info::new("Coterie", env!("CARGO_PKG_VERSION"));

@@ -8,7 +8,7 @@ use coterie_common::base::limits::{CHECK_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_OUT
 use coterie_common::{Health, Instant, Timestamp, health_reason};
 use coterie_supervision::{FailureKind, HttpRequest, NetworkCheck, Schedule, Target, TlsOptions};
 
-use super::definition::{CheckDefinition, Time};
+use super::definition::{CheckDefinition, Definition, Time};
 use super::file::SavedReport;
 
 /// The range of all durations of a check. The minimum bounds the load of a peer's probes.
@@ -27,6 +27,9 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const RISE: u32 = 2;
 const FALL: u32 = 2;
 
+/// The reason of an instance whose last attached process has crashed.
+const PROCESS_ENDED: &str = "its process has ended";
+
 /// A check that the peer runs itself.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Probe {
@@ -44,6 +47,8 @@ pub(super) enum Cause {
     /// A program's report, or a probe that has passed.
     Report,
     Expired,
+    /// The last attached process has ended without detaching.
+    Ended,
 }
 
 /// What a probe or a report has found.
@@ -98,6 +103,8 @@ pub(crate) struct Check {
     failing_since: Option<Instant>,
     /// Whether the file keeps the last report over a restart.
     pub(super) is_report_saved: bool,
+    /// The instance as a process has defined it, if this is the check of an attached process.
+    pub(super) attached_as: Option<Arc<Definition>>,
 }
 
 impl Check {
@@ -125,6 +132,7 @@ impl Check {
             serial,
             registered_at: now,
             is_report_saved: false,
+            attached_as: None,
         })
     }
 
@@ -157,6 +165,7 @@ impl Check {
             Cause::Probe(kind) => kind.to_string(),
             Cause::Report => format!("reported {}", self.health),
             Cause::Expired => "no report in time".to_owned(),
+            Cause::Ended => return PROCESS_ENDED.to_owned(),
         };
         // Some programs name a check after its URL or its command, which can hold a credential.
         let is_plain = |name: &&str| {
@@ -212,6 +221,18 @@ impl Check {
         (self.health, self.measured, self.hold) = (*health, *measured, *hold);
         output[..output.floor_char_boundary(CHECK_OUTPUT_BYTES_MAX)].clone_into(&mut self.output);
         self.restart_ttl(now);
+    }
+
+    /// Fails the check of a process that has crashed. It deregisters the instance after `listed_for`.
+    pub(super) fn end(&mut self, now: Instant, listed_for: Duration) {
+        self.set_result(now, &CheckResult::new(Health::Unhealthy, PROCESS_ENDED));
+        (self.cause, self.failing_since, self.attached_as) = (Cause::Ended, Some(now), None);
+        Arc::make_mut(&mut self.definition).deregister_after = Some(Time(listed_for));
+    }
+
+    /// Returns whether this is the check of a process that has crashed.
+    pub(super) fn has_ended(&self) -> bool {
+        self.cause == Cause::Ended
     }
 
     /// Fails a TTL check whose last report is too old.

@@ -45,6 +45,11 @@ pub(crate) struct Definition {
 }
 
 impl Definition {
+    /// Returns the service, and the address and port at which clients reach it.
+    pub(super) fn endpoint(&self) -> (&str, Option<&str>, u16) {
+        (&self.service, self.address.as_deref(), self.port)
+    }
+
     /// Returns the instance that the peer publishes.
     pub(crate) fn to_instance(&self, id: &str, health: Health) -> ServiceInstance {
         let degraded_weight = self.degraded_weight.filter(|_| health == Health::Degraded);

@@ -4,10 +4,12 @@
 //! - `short_check` writes the definition for `--health-check`, and `own_port` finds the address of one without a host.
 //! - `table` holds all registrations. It publishes each change of an instance through the peer's [`InstanceHost`].
 //! - `store` is the handle that the routes use. Its changes wait for the commit and for the file.
+//! - `attachment` is the handle of a process whose instance ends with it.
 //! - `driver` runs the timers and `probing`, and rolls back a registration that the seeds refuse.
 //! - `file` keeps the registrations over a restart, and `directory` follows the files of `--services-dir`.
 //! - `capacity` finds that stale registrations fill the peer.
 
+mod attachment;
 mod capacity;
 pub(crate) mod check;
 pub(crate) mod definition;

@@ -1,7 +1,7 @@
 //! The handle to a peer's registrations.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub(super) struct Shared {
     pub(super) reloads: OnceLock<mpsc::Sender<oneshot::Sender<Option<String>>>>,
     /// Whether the directory keeps degraded instances out of this peer's DNS answers.
     pub(super) only_passing: Arc<AtomicBool>,
+    /// The number of attached processes.
+    pub(super) attachments: AtomicUsize,
 }
 
 impl Registrations {
@@ -84,6 +86,7 @@ impl Registrations {
             has_read_only_drain,
             reloads: OnceLock::new(),
             only_passing: Arc::default(),
+            attachments: AtomicUsize::new(0),
         })))
     }
 
@@ -282,9 +285,10 @@ impl Registrations {
             }
         };
         match (decided, error) {
-            (refused @ Err(RegistrationError::Refused(_) | RegistrationError::NotAllowed(_)), _) => refused,
-            (_, Some(error)) => Err(RegistrationError::NotSaved(error)),
-            (decided, None) => decided,
+            (Ok(()) | Err(RegistrationError::UnknownInstance(_)), Some(error)) => {
+                Err(RegistrationError::NotSaved(error))
+            }
+            (decided, _) => decided,
         }
     }
 

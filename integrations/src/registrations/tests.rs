@@ -20,7 +20,7 @@ use super::check::{Cause, Check, CheckResult};
 use super::definition::{CheckDefinition, Declaration, Declarations, Definition};
 use super::error::RegistrationError;
 use super::id::RegistrationId::{self, Node};
-use super::table::{OtherChecks, Report, Table};
+use super::table::{Departure, OtherChecks, Report, Table};
 use crate::NodeFuture;
 
 /// A peer that records the changes of its instances.
@@ -605,4 +605,69 @@ fn maintenance_of_a_deleted_instance_is_remembered_for_ten_minutes() {
         peer.table.declare(peer.now, &web).unwrap();
         assert_eq!(peer.table.registrations[&id("web")].drain_reason.as_deref(), expected);
     }
+}
+
+impl Peer {
+    /// Attaches a healthy process to `web`, and returns the ID of its check.
+    fn attach(&mut self, tag: &str) -> String {
+        let checks = json!([{"ttl": "5s", "initial_health": "healthy"}]);
+        let definition = from_value(json!({"service": "web", "tags": [tag], "checks": checks})).unwrap();
+        self.table.attach(self.now, &id("web"), definition).unwrap().0
+    }
+
+    fn decide_web(&mut self, result: Result<(), ServiceError>) {
+        self.table.handle_decision(&id("web"), self.table.undecided[&id("web")].serial, result);
+    }
+
+    /// Returns the health of `web` after `time`, if it is still registered.
+    fn web_after(&mut self, time: Duration) -> Option<Health> {
+        self.now = self.now + time;
+        self.table.poll(self.now);
+        self.table.find(&id("web")).map(|it| it.instance().health)
+    }
+}
+
+#[test]
+fn hung_process_leaves_a_shared_instance_healthy_and_a_crash_is_listed_for_ten_minutes() {
+    let mut peer = Peer::new();
+    let (hung, working) = (peer.attach("v1"), peer.attach("v1"));
+    peer.web_after(Duration::from_secs(4));
+    peer.report(Some(&working), Healthy).unwrap();
+    assert_eq!(peer.web_after(Duration::from_secs(4)), Some(Healthy));
+    peer.table.detach(peer.now, &id("web"), &working, Departure::Crash).unwrap();
+    assert_eq!(peer.web_after(Duration::from_hours(1)), Some(Unhealthy), "the hung process still runs");
+    peer.table.detach(peer.now, &id("web"), &hung, Departure::Crash).unwrap();
+    assert!([Some(hung.as_str()), None].into_iter().all(|check| peer.report(check, Healthy).is_err()));
+    assert!(peer.table.to_saved(peer.now, Timestamp::default()).is_empty());
+    assert_eq!([599, 1].map(|seconds| peer.web_after(Duration::from_secs(seconds))), [Some(Unhealthy), None]);
+}
+
+#[test]
+fn refusal_of_a_new_process_brings_back_only_those_that_run() {
+    for has_ended in [false, true] {
+        let mut peer = Peer::new();
+        let old = peer.attach("v1");
+        peer.decide_web(Ok(()));
+        peer.attach("v2");
+        if has_ended {
+            peer.table.detach(peer.now, &id("web"), &old, Departure::Crash).unwrap();
+        }
+        peer.decide_web(Err(ServiceError::Limit("the catalog is full".to_owned())));
+        let left = peer.table.find(&id("web")).map(|it| (it.definition.tags.concat(), it.checks.len()));
+        assert_eq!(left, (!has_ended).then(|| ("v1".to_owned(), 1)));
+    }
+}
+
+#[test]
+fn ended_drain_does_not_return_with_a_later_process() {
+    let mut peer = Peer::new();
+    let first = peer.attach("v1");
+    peer.table.set_drain(&id("web"), Some(String::new()), None).unwrap();
+    peer.table.detach(peer.now, &id("web"), &first, Departure::Orderly).unwrap();
+    let second = peer.attach("v1");
+    peer.table.set_drain(&id("web"), None, None).unwrap();
+    peer.table.detach(peer.now, &id("web"), &second, Departure::Crash).unwrap();
+    peer.table.deregister(&id("web")).unwrap();
+    peer.attach("v1");
+    assert_eq!(peer.table.find(&id("web")).unwrap().drain_reason, None);
 }

@@ -147,6 +147,11 @@ impl Candidate {
         self.client.request("POST", "/release", &line.to_string()).unwrap().0
     }
 
+    /// Asks for no further work, and returns the status.
+    pub fn stop(&self) -> u16 {
+        self.client.request("POST", "/stop", "").unwrap().0
+    }
+
     /// Withdraws, and returns the status, or 0 if the peer has exited without an answer.
     pub fn withdraw(&self) -> u16 {
         self.client.request("DELETE", "", "").map_or(0, |(status, _)| status)

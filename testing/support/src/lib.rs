@@ -4,6 +4,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
+#[cfg(feature = "net")]
+pub mod attachment;
 #[cfg(feature = "cluster")]
 pub mod backup;
 #[cfg(feature = "net")]

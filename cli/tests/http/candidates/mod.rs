@@ -166,13 +166,15 @@ fn documented_requests_of_candidates_succeed() {
     let requests = rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next());
     let (about_one, starts): (Vec<&str>, Vec<&str>) =
         requests.filter(|request| request.contains("/candidates")).partition(|it| it.contains("/ID"));
-    assert_eq!((starts.len(), about_one.len()), (2, 3));
+    assert_eq!((starts.len(), about_one.len()), (2, 4));
     for start in starts {
-        let (candidate, line) = lead(peer, start.strip_prefix("POST ").unwrap());
-        for request in about_one.iter().map(|request| request.replace("ID", candidate.id())) {
+        for request in &about_one {
+            let (candidate, line) = lead(peer, start.strip_prefix("POST ").unwrap());
+            let request = request.replace("ID", candidate.id());
             let body = if request.ends_with("/release") { line.json.to_string() } else { String::new() };
             let (status, _, text) = http_request(peer, &format!("{request} HTTP/1.1"), &body);
             assert!([200, 204].contains(&status), "{request}: {status} {text}");
+            candidate.withdraw();
         }
     }
 }
@@ -226,4 +228,23 @@ fn bad_requests_for_candidates_name_their_cause() {
 fn assert_rejected(peer: SocketAddr, target: &str, cause: &str) {
     let (status, _, text) = http_request(peer, &format!("POST {target} HTTP/1.1"), "");
     assert!((status == 409 || text.contains(r#""reason":"rejected""#)) && text.contains(cause), "{text}");
+}
+
+#[test]
+fn stopping_client_hands_over_each_shard_and_gets_no_other() {
+    let (_cluster, [peer]) = form(&[], &[]);
+    let stopping = Candidate::start(peer, &group(2));
+    let [quick, slow] = [(); 2].map(|()| stopping.expect("leading"));
+    assert_eq!([stopping.stop(), stopping.release(&quick.json)], [204, 204]);
+    let other = Candidate::start(peer, &group(2));
+    assert_eq!(other.expect("leading").json["shard"], quick.json["shard"]);
+    assert!(!stopping.renew().unwrap().is_zero(), "the slow shard keeps its owner");
+
+    // The shard is free again, and the stopping client is the only candidate.
+    assert_eq!(other.withdraw(), 204);
+    wait_until("the free shard", || json(peer, "/v1/shard-groups/jobs")["unowned"] == 1);
+    assert_eq!(stopping.release(&slow.json), 204);
+    let rest: Vec<_> = std::iter::from_fn(|| stopping.next_line()).map(|line| line.json).collect();
+    assert!(rest.iter().all(|line| line["event"] != "leading"), "{rest:?}");
+    assert_eq!(rest.last().unwrap()["reason"], "withdrawn");
 }

@@ -163,7 +163,7 @@ impl Local {
             }
             return vec![CheckJson { check_id, name, ..json }];
         };
-        let checks = registration.checks.iter().map(|check| base.clone().into_registered(check));
+        let checks = registration.deciding_checks().map(|check| base.clone().into_registered(check));
         let drain = registration.drain_reason.clone().map(|reason| {
             base.clone().into_maintenance(format!("{SERVICE_MAINTENANCE}{id}"), INSTANCE_DRAIN_CHECK, reason)
         });

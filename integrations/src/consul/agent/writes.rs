@@ -43,18 +43,18 @@ fn failed(detail: impl Into<String>) -> ConsulError {
 }
 
 /// Converts the result of a change. An agent of Consul accepts a change without its servers, so a late commit succeeds.
+/// So does a change that the file lacks, which a health warning reports.
 fn answer(result: Result<(), RegistrationError>) -> Written {
     let Err(error) = result else { return Ok(()) };
     let detail = error.to_string();
     match error {
-        RegistrationError::NotCommitted => Ok(()),
+        RegistrationError::NotCommitted | RegistrationError::NotSaved(_) => Ok(()),
         RegistrationError::Invalid(_) => Err(ConsulError::bad_request(detail)),
         RegistrationError::NotAllowed(_) => Err(ConsulError::new(StatusCode::FORBIDDEN, detail)),
         RegistrationError::Stopping => Err(ConsulError::unavailable(detail)),
         RegistrationError::UnknownInstance(_)
         | RegistrationError::UnknownCheck(_)
-        | RegistrationError::Refused(_)
-        | RegistrationError::NotSaved(_) => Err(failed(detail)),
+        | RegistrationError::Refused(_) => Err(failed(detail)),
     }
 }
 
@@ -215,11 +215,7 @@ async fn drain_node(state: &ConsulState, reason: Option<String>, claim: String) 
     let task = tokio::spawn(async move {
         match committed.await {
             Err(rejection) if rejection.reason != RejectReason::NoQuorum => Err(failed(rejection.message())),
-            // The mode is in effect even if the file cannot be written. A health warning reports that.
-            Ok(()) | Err(_) => match store.set_node_drain(reason, false).await {
-                Err(RegistrationError::NotSaved(_)) => Ok(()),
-                result => answer(result),
-            },
+            Ok(()) | Err(_) => answer(store.set_node_drain(reason, false).await),
         }
     });
     task.await.map_err(|error| ConsulError::unavailable(error.to_string()))?

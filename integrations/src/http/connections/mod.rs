@@ -51,8 +51,8 @@ use table::ConnectionTable;
 /// The maximum number of connections to `--http`. It allows for about 50 event streams and some scrapers.
 const API_CONNECTIONS_MAX: usize = 256;
 
-/// The number of further connections to `--http` for each candidate: one for its stream, and one for its requests.
-const CONNECTIONS_PER_CANDIDATE: usize = 2;
+/// The number of further connections to `--http` for each candidate or attachment: one for its stream, and one for its requests.
+const CONNECTIONS_PER_STREAM: usize = 2;
 
 /// The maximum number of connections to `--http-monitor`. Each carries one short request.
 const MONITOR_CONNECTIONS_MAX: usize = 64;
@@ -131,12 +131,12 @@ impl Server {
         }
     }
 
-    /// Returns the number of candidates whose clients use this port.
-    fn candidate_count(&self) -> usize {
+    /// Returns the number of candidates and attachments whose clients use this port.
+    fn program_streams(&self) -> usize {
         if self.port == Port::Monitor || self.dispatcher.foreign_api().is_some() {
             0
         } else {
-            self.dispatcher.candidate_count()
+            self.dispatcher.program_streams()
         }
     }
 
@@ -164,13 +164,13 @@ impl RunningServer {
     fn table(&self) -> MutexGuard<'_, ConnectionTable> {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
         table
-            .limit_reservations(self.server.candidate_count(), |id| self.server.dispatcher.has_candidate(id));
+            .limit_reservations(self.server.program_streams(), |id| self.server.dispatcher.has_candidate(id));
         table
     }
 
-    /// Returns whether the port has `limit` connections. Candidates raise it, so that they take none from other clients.
+    /// Returns whether the port has `limit` connections. Candidates and attachments raise it, so that they take none from other clients.
     fn reaches(&self, limit: usize) -> bool {
-        self.table().reaches(limit + CONNECTIONS_PER_CANDIDATE * self.server.candidate_count())
+        self.table().reaches(limit + CONNECTIONS_PER_STREAM * self.server.program_streams())
     }
 
     async fn serve_connection(self: Arc<Self>, stream: TcpStream, activity: Arc<Activity>) {
@@ -260,7 +260,7 @@ impl RunningServer {
     }
 }
 
-/// Returns whether `path` is that of a probe, a candidate's request or a TTL report. These need no permit.
+/// Returns whether `path` is that of a probe, a candidate's request, an attachment or a TTL report. These need no permit.
 pub(super) fn is_urgent(path: &str) -> bool {
     let consul_action = path.strip_prefix("/v1/agent/check/").and_then(|rest| rest.split('/').next());
     matches!(path, "/health" | "/ready")

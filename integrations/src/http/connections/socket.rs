@@ -1,21 +1,23 @@
 //! Serves `--socket`, which carries the HTTP API and the members that name this peer as their witness.
 
-use std::fs::{self, Permissions};
+use std::fs::{self, Metadata, Permissions};
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, lchown};
 use std::os::unix::net::UnixListener as BoundSocket;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::base::limits::WITNESSED_MEMBERS_MAX;
 use coterie_common::net::platform::{Process, is_own_shortage};
+use coterie_common::net::storage_watch::STORAGE_CHECK_INTERVAL;
 use coterie_common::net::witness::{WatchedMember, is_member};
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_io_timeout::TimeoutWriter;
 
@@ -35,8 +37,21 @@ const BACKLOG: i32 = 1_024;
 /// The delay before accepting again when no descriptor is available.
 const NO_DESCRIPTOR_PAUSE: Duration = Duration::from_millis(50);
 
+/// A listening socket and its file.
+#[derive(Debug)]
+pub(crate) struct SocketFile {
+    listener: BoundSocket,
+    path: PathBuf,
+    metadata: Option<Metadata>,
+}
+
 /// Listens at `path`. It replaces only a socket at which no process listens, and keeps that file's mode and group.
-pub(crate) fn bind(path: &Path) -> Result<BoundSocket, String> {
+pub(crate) fn bind(path: &Path) -> Result<SocketFile, String> {
+    Ok(SocketFile { listener: bind_like(path, None)?, path: path.to_owned(), metadata: path.metadata().ok() })
+}
+
+/// Like [`bind`]. Without a file at `path`, the socket gets the mode and the group of the `deleted` one.
+fn bind_like(path: &Path, deleted: Option<Metadata>) -> Result<BoundSocket, String> {
     let address = SockAddr::unix(path).map_err(
         |_| "the path is too long for a Unix socket; use a shorter one, of about 100 bytes at most",
     )?;
@@ -60,7 +75,7 @@ pub(crate) fn bind(path: &Path) -> Result<BoundSocket, String> {
         let socket = new_socket()?;
         socket.bind(&address)?;
         // No client can connect before `listen`. The old mode is meant for the old group.
-        let kept = old.filter(|old| lchown(path, None, Some(old.gid())).is_ok());
+        let kept = old.or(deleted).filter(|old| lchown(path, None, Some(old.gid())).is_ok());
         fs::set_permissions(path, Permissions::from_mode(kept.map_or(MODE, |old| old.mode() & 0o777)))?;
         socket.listen(BACKLOG)?;
         Ok(socket.into())
@@ -68,12 +83,62 @@ pub(crate) fn bind(path: &Path) -> Result<BoundSocket, String> {
     listen().map_err(failed)
 }
 
-/// Serves the connections of `listener`. Never returns.
-pub(crate) async fn run(dispatcher: Dispatcher, security: Security, listener: UnixListener) {
+/// Returns the task that serves the connections of `socket`, and never ends. Call it within that task's runtime.
+pub(crate) fn serve(
+    dispatcher: Dispatcher,
+    security: Security,
+    socket: SocketFile,
+) -> io::Result<impl Future<Output = ()>> {
+    let (replace, listeners) = watch::channel(Arc::new(UnixListener::from_std(socket.listener)?));
     let members = Arc::new(Semaphore::new(WITNESSED_MEMBERS_MAX));
     let serve =
         move |server, stream, activity| serve_connection(server, stream, activity, Arc::clone(&members));
-    Server { port: Port::Socket, security, tls: None, dispatcher }.serve(|| accept(&listener), serve).await;
+    tokio::spawn(keep_file(socket.path, socket.metadata, replace));
+    let server = Server { port: Port::Socket, security, tls: None, dispatcher };
+    Ok(async move { server.serve(|| accept_at_latest(listeners.clone()), serve).await })
+}
+
+/// Listens again whenever the file at `path` is deleted, because no program could connect any more.
+async fn keep_file(
+    path: PathBuf,
+    mut last_seen: Option<Metadata>,
+    replace: watch::Sender<Arc<UnixListener>>,
+) {
+    let mut last_problem = None;
+    loop {
+        sleep(STORAGE_CHECK_INTERVAL).await;
+        let (file, deleted) = (path.clone(), last_seen.clone());
+        // The next check waits for this one, so a stalled disk blocks only one thread.
+        let checked = spawn_blocking(move || match fs::symlink_metadata(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => (None, Some(bind_like(&file, deleted))),
+            found => (found.ok(), None),
+        });
+        let Ok((seen, bound)) = checked.await else { return };
+        last_seen = seen.or(last_seen);
+        let path = path.display();
+        match bound.map(|it| UnixListener::from_std(it?).map_err(|error| error.to_string())) {
+            Some(Ok(listener)) => {
+                tracing::warn!("--socket {path}: the file was deleted, so this peer has created it again");
+                replace.send_replace(Arc::new(listener));
+                last_problem = None;
+            }
+            Some(Err(problem)) if last_problem.as_ref() != Some(&problem) => {
+                tracing::warn!("--socket {path}: the file was deleted, so no program can connect: {problem}");
+                last_problem = Some(problem);
+            }
+            Some(Err(_)) | None => {}
+        }
+    }
+}
+
+async fn accept_at_latest(mut listeners: watch::Receiver<Arc<UnixListener>>) -> UnixStream {
+    loop {
+        let listener = Arc::clone(&listeners.borrow_and_update());
+        tokio::select! {
+            stream = accept(&listener) => return stream,
+            Ok(()) = listeners.changed() => {}
+        }
+    }
 }
 
 async fn accept(listener: &UnixListener) -> UnixStream {

@@ -15,7 +15,7 @@ use crate::registrations::error::RegistrationError::{self, Refused};
 use crate::registrations::id::RegistrationId::{self, Node};
 
 /// How long the maintenance mode of a deleted instance is remembered. Some tools delete all files before they write new
-/// ones.
+/// ones, and a deployment stops a process before it starts the next.
 const DRAIN_REMEMBERED_FOR: Duration = Duration::from_secs(600);
 
 /// The reasons of the maintenance modes of deleted instances, each with its expiry, oldest first.
@@ -24,12 +24,16 @@ pub(super) struct FormerDrains(Vec<(RegistrationId, String, Instant)>);
 
 impl FormerDrains {
     pub(super) fn set(&mut self, now: Instant, id: &RegistrationId, reason: Option<String>) {
-        self.0.retain(|(other, ..)| other != id);
+        self.forget(id);
         self.0.extend(reason.map(|reason| (id.clone(), reason, now + DRAIN_REMEMBERED_FOR)));
         self.0.drain(..self.0.len().saturating_sub(INSTANCES_PER_MEMBER_MAX));
     }
 
-    fn get(&self, now: Instant, id: &RegistrationId) -> Option<String> {
+    pub(super) fn forget(&mut self, id: &RegistrationId) {
+        self.0.retain(|(other, ..)| other != id);
+    }
+
+    pub(super) fn get(&self, now: Instant, id: &RegistrationId) -> Option<String> {
         self.0
             .iter()
             .find(|(other, _, until)| other == id && now < *until)

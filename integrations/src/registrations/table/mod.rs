@@ -3,7 +3,9 @@
 //! Every change goes through `put`, which publishes an instance only if it differs from the last one.
 //! `declared` applies the files of `--services-dir`, and `saved` converts from and to the registrations file.
 //! `configured` holds the instances of `--service`, and `events` logs the results of all checks.
+//! `attached` has the instances that end with their processes.
 
+mod attached;
 mod configured;
 mod declared;
 mod events;
@@ -26,6 +28,7 @@ use super::error::RegistrationError::{
 use super::file::SavedInstance;
 use super::id::RegistrationId::{self, Instance, Node};
 use super::unlogged::UnloggedEvents;
+pub(crate) use attached::Departure;
 use configured::Configured;
 pub use configured::ConfiguredService;
 use declared::FormerDrains;
@@ -50,6 +53,7 @@ enum Removal {
     Failing,
     File,
     Refused,
+    Replaced,
 }
 
 /// A program's report for a TTL check.
@@ -91,7 +95,7 @@ impl Registration {
     }
 
     pub(super) fn own_health(&self) -> Health {
-        self.checks.iter().map(|check| check.health).max().unwrap_or(Health::Healthy)
+        self.deciding_checks().map(|check| check.health).max().unwrap_or(Health::Healthy)
     }
 
     fn check(&self, id: &str) -> Option<&Check> {
@@ -140,7 +144,7 @@ pub(super) struct Table {
     pub(super) undecided: BTreeMap<RegistrationId, Undecided>,
     /// The saved registrations that conflicted with `--services-dir` at the start, each with the cause.
     pub(super) deferred: BTreeMap<RegistrationId, (SavedInstance, String)>,
-    /// The maintenance modes of the instances that the files no longer define.
+    /// The maintenance modes of the instances whose files or processes are gone.
     former_drains: FormerDrains,
     /// Whether the node's persistent drain also pauses the campaigns.
     pub(super) drain_resigns: bool,
@@ -195,8 +199,18 @@ impl Table {
             return Err(Invalid("an instance needs an ID".to_owned()));
         }
         self.check_is_not_declared(id)?;
-        let old = self.registrations.get(id).cloned();
+        self.check_is_not_attached(id)?;
         let new = self.build(now, id, definition, |_| others == OtherChecks::Keep)?;
+        self.propose(id, new)
+    }
+
+    /// Publishes a new definition, which the seeds may refuse.
+    fn propose(
+        &mut self,
+        id: &RegistrationId,
+        new: Registration,
+    ) -> Result<watch::Receiver<Decision>, RegistrationError> {
+        let old = self.registrations.get(id).cloned();
         self.check_among_others(&new)?;
         self.put(id, Some(new))?;
         let serial = self.next_serial();
@@ -213,6 +227,7 @@ impl Table {
         }
         self.get(id)?;
         self.check_is_not_declared(id)?;
+        self.check_is_not_attached(id)?;
         self.remove(id, Removal::Request)
     }
 
@@ -224,6 +239,7 @@ impl Table {
         id: &RegistrationId,
         mut check: CheckDefinition,
     ) -> Result<(), RegistrationError> {
+        self.check_is_not_attached(id)?;
         let mut new = self.get(id)?;
         new.check_is_not_declared(&check.id)?;
         if check.ttl.is_none() {
@@ -237,6 +253,7 @@ impl Table {
     /// Removes one check of an instance.
     #[cfg_attr(not(any(test, feature = "consul")), expect(dead_code, reason = "the native API replaces all"))]
     pub(super) fn remove_check(&mut self, id: &RegistrationId, check: &str) -> Result<(), RegistrationError> {
+        self.check_is_not_attached(id)?;
         let mut new = self.get(id)?;
         new.check_is_not_declared(check)?;
         new.checks.retain(|it| it.id() != check);
@@ -252,6 +269,7 @@ impl Table {
     ) -> Result<(), RegistrationError> {
         let old = self.get(id)?;
         reason.as_deref().map(check_drain_reason).transpose()?;
+        self.former_drains.forget(id);
         self.put_with_claim(id, Some(Registration { drain_reason: reason, ..old }), claim)
     }
 
@@ -284,8 +302,10 @@ impl Table {
         let alias = check.filter(|id| new.check(id).is_none_or(|it| it.probe.is_some()));
         let aliased = alias.and_then(|alias| new.check_with_alias(alias)).map(|it| it.id().to_owned());
         let check = aliased.as_deref().or(check);
-        let mut matching =
-            new.checks.iter_mut().filter(|it| it.probe.is_none() && check.is_none_or(|id| it.id() == id));
+        // An attached process names its check, so that no other program reports for it. A late report revives no process.
+        let is_meant =
+            |it: &Check| !it.has_ended() && check.map_or(it.attached_as.is_none(), |id| it.id() == id);
+        let mut matching = new.checks.iter_mut().filter(|it| it.probe.is_none() && is_meant(it));
         match (matching.next(), matching.next(), check) {
             (Some(found), None, _) => {
                 if is_saved != found.is_report_saved || (is_saved && health != found.health) {
@@ -563,6 +583,7 @@ impl Table {
             Removal::Failing => ("failing", "a check has failed for longer than its deregister_after"),
             Removal::File => ("file", "the services directory no longer defines it"),
             Removal::Refused => ("refused", "the seeds have refused its new definition"),
+            Removal::Replaced => ("replaced", "its process has crashed, and a new instance replaces it"),
         };
         let event =
             self.registrations.get(id).map(|it| it.event("INSTANCE_DEREGISTERED").with("cause", cause));
@@ -590,7 +611,7 @@ impl Table {
         let health = new.own_health().max(new.node_health);
         let of_node = self.registrations.get(&Node).into_iter().flat_map(|node| &node.checks);
         let published = self.registrations.get(&new.id).and_then(|old| old.reason.as_ref());
-        new.reason = reason_among(new.checks.iter().chain(of_node), health, published);
+        new.reason = reason_among(new.deciding_checks().chain(of_node), health, published);
         new
     }
 

@@ -77,10 +77,14 @@ impl Table {
 
     /// Returns the content of the file. `wall` is the system's time at `now`.
     pub(in crate::registrations) fn to_saved(&self, now: Instant, wall: Timestamp) -> Vec<SavedInstance> {
+        let is_of_process = |check: &Check| check.attached_as.is_some() || check.has_ended();
         let save = |it: &Registration| {
-            let checks = it.checks.iter().map(|check| &*check.definition).filter(|check| !check.is_declared);
+            // An attached process defines its instance again after a restart, as a file does.
+            let is_declared = it.is_declared || it.checks.iter().any(is_of_process);
+            let kept = || it.checks.iter().filter(|check| !is_of_process(check));
+            let checks = kept().map(|check| &*check.definition).filter(|check| !check.is_declared);
             let checks = checks.cloned().collect();
-            let registration = if it.is_declared {
+            let registration = if is_declared {
                 Definition { service: it.definition.service.clone(), checks, ..Definition::default() }
             } else {
                 Definition { checks, ..(*it.definition).clone() }
@@ -90,10 +94,10 @@ impl Table {
                 id: it.id.clone(),
                 consul: registration.consul.clone(),
                 registration,
-                is_declared: it.is_declared,
+                is_declared,
                 drain_reason: it.drain_reason.clone(),
                 drain_resigns: it.id.is_node() && self.drain_resigns,
-                reports: it.checks.iter().filter_map(report).collect(),
+                reports: kept().filter_map(report).collect(),
             }
         };
         let has_state = |it: &SavedInstance| {

@@ -17,7 +17,8 @@ use coterie_common::base::limits::{CAMPAIGNS_PER_MEMBER_MAX, CANDIDACIES_PER_MEM
 use coterie_common::base::log_event::hex;
 use coterie_common::net::platform::Process;
 use coterie_integrations::{
-    CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Metric, NodeFuture, StoppedWork,
+    CandidateApi, CandidateError, CandidateEvent, CandidateTarget, CandidateTimes, Metric, NodeFuture,
+    StoppedWork,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -132,13 +133,13 @@ impl CandidateApi for HttpCandidates {
     fn start(
         &self,
         target: CandidateTarget,
-        ttl: Duration,
+        times: CandidateTimes,
         process: Option<Arc<Process>>,
     ) -> NodeFuture<Result<mpsc::Receiver<CandidateEvent>, CandidateError>> {
         let (reply, answer) = oneshot::channel();
         let started = self.peer.delay_leave().ok_or_else(stopping).and_then(|delay| {
             let slot = self.reserve(&target)?;
-            self.runtime.spawn(task::run(self.peer.clone(), slot, delay, target, ttl, process, reply));
+            self.runtime.spawn(task::run(self.peer.clone(), slot, delay, target, times, process, reply));
             Ok(())
         });
         Box::pin(async move {
@@ -153,6 +154,10 @@ impl CandidateApi for HttpCandidates {
 
     fn release(&self, id: &str, stopped: Vec<StoppedWork>) -> NodeFuture<Result<(), CandidateError>> {
         self.ask(id, |reply| Request::Release(stopped, reply))
+    }
+
+    fn stop(&self, id: &str) -> NodeFuture<Result<(), CandidateError>> {
+        self.ask(id, Request::Stop)
     }
 
     fn withdraw(&self, id: &str) -> NodeFuture<Result<(), CandidateError>> {

@@ -4,21 +4,20 @@
 
 use std::time::Duration;
 
+use coterie_integrations::CandidateTimes;
+
 use super::source::Ending;
 use crate::core::LossReason;
 
 /// The share of a renewal that the client gets. The rest allows for the drift of its clock, as with the peer's lease.
 const VALID_PERCENT: u32 = 95;
 
-/// The number of heartbeats within one renewal. A client can then be late for one without a gap in its work.
-const HEARTBEATS_PER_RENEWAL: u32 = 3;
-
 /// The least and the greatest time between heartbeats. The latter is far below the idle timeouts of common proxies.
 const HEARTBEAT_INTERVAL: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(5));
 
 #[derive(Debug)]
 pub(super) struct Renewals {
-    ttl: Duration,
+    times: CandidateTimes,
     expires_at: Duration,
     /// The latest end of a renewal. No successor may start before it.
     leased_until: Duration,
@@ -27,18 +26,18 @@ pub(super) struct Renewals {
 }
 
 impl Renewals {
-    pub(super) fn new(now: Duration, ttl: Duration) -> Self {
-        Renewals { ttl, expires_at: now + ttl, leased_until: Duration::ZERO, release_by: None }
+    pub(super) fn new(now: Duration, times: CandidateTimes) -> Self {
+        Renewals { times, expires_at: now + times.ttl, leased_until: Duration::ZERO, release_by: None }
     }
 
     /// Records a request of the client, which shows that it does not hang.
     pub(super) fn postpone_expiry(&mut self, now: Duration) {
-        self.expires_at = now + self.ttl;
+        self.expires_at = now + self.times.ttl;
     }
 
     /// Grants a renewal within the peer's lease. Returns the time for which the client may act.
     pub(super) fn grant(&mut self, now: Duration, lease_end: Duration) -> Duration {
-        let until = self.deadline().min(lease_end);
+        let until = self.deadline().min(lease_end).min(now + self.times.renewal);
         self.leased_until = self.leased_until.max(until);
         until.saturating_sub(now) * VALID_PERCENT / 100
     }
@@ -70,13 +69,13 @@ impl Renewals {
         match self.release_by {
             _ if now < self.deadline() => None,
             Some((deadline, reason)) if deadline <= self.expires_at => Some(Ending::Lost(reason)),
-            Some(_) | None => Some(Ending::Expired(self.ttl)),
+            Some(_) | None => Some(Ending::Expired(self.times.ttl)),
         }
     }
 
     /// Returns the longest time that a renewal can last.
-    pub(super) fn ttl(&self) -> Duration {
-        self.ttl
+    pub(super) fn longest(&self) -> Duration {
+        self.times.renewal
     }
 
     pub(super) fn leased_until(&self) -> Duration {
@@ -85,8 +84,10 @@ impl Renewals {
 
     /// Returns when the heartbeat after one at `now` is due. `lease_end` limits the renewal that answers this one.
     pub(super) fn next_heartbeat(&self, now: Duration, lease_end: Option<Duration>) -> Duration {
-        let renewal = lease_end.map_or(self.ttl, |end| end.saturating_sub(now).min(self.ttl));
-        now + (renewal / HEARTBEATS_PER_RENEWAL).clamp(HEARTBEAT_INTERVAL.0, HEARTBEAT_INTERVAL.1)
+        let within_lease =
+            lease_end.map(|end| end.saturating_sub(now) / CandidateTimes::HEARTBEATS_PER_RENEWAL);
+        let pause = self.times.heartbeat.min(within_lease.unwrap_or(Duration::MAX));
+        now + pause.clamp(HEARTBEAT_INTERVAL.0, HEARTBEAT_INTERVAL.1)
     }
 }
 
@@ -100,7 +101,7 @@ mod tests {
 
     #[test]
     fn renewal_ends_with_the_ttl_or_the_lease() {
-        let mut renewals = Renewals::new(ms(1_000), ms(5_000));
+        let mut renewals = Renewals::new(ms(1_000), CandidateTimes::with_ttl(ms(5_000)));
         assert_eq!(renewals.grant(ms(1_000), ms(1_400)), ms(380));
         assert_eq!(renewals.leased_until(), ms(1_400));
         assert_eq!(renewals.grant(ms(1_000), ms(60_000)), ms(4_750));
@@ -110,8 +111,16 @@ mod tests {
     }
 
     #[test]
+    fn default_covers_a_pause_of_8_seconds_with_a_shorter_renewal() {
+        let mut renewals = Renewals::new(ms(0), CandidateTimes::DEFAULT);
+        assert_eq!((renewals.grant(ms(0), ms(10_000)), renewals.leased_until()), (ms(4_275), ms(4_500)));
+        let resumed = renewals.next_heartbeat(ms(0), Some(ms(10_000))) + ms(8_999);
+        assert_eq!(renewals.ending(resumed), None);
+    }
+
+    #[test]
     fn silent_client_expires() {
-        let mut renewals = Renewals::new(ms(0), ms(500));
+        let mut renewals = Renewals::new(ms(0), CandidateTimes::with_ttl(ms(500)));
         renewals.postpone_expiry(ms(400));
         assert_eq!(renewals.ending(ms(899)), None);
         assert_eq!(renewals.ending(ms(900)), Some(Ending::Expired(ms(500))));
@@ -119,7 +128,7 @@ mod tests {
 
     #[test]
     fn no_renewal_reaches_past_a_required_release() {
-        let mut renewals = Renewals::new(ms(0), ms(5_000));
+        let mut renewals = Renewals::new(ms(0), CandidateTimes::with_ttl(ms(5_000)));
         renewals.require_release(ms(3_000), LossReason::Drained);
         renewals.require_release(ms(4_000), LossReason::Left);
         renewals.postpone_expiry(ms(2_000));
@@ -131,8 +140,9 @@ mod tests {
 
     #[test]
     fn heartbeats_follow_the_shorter_of_ttl_and_lease() {
-        let next =
-            |ttl, lease: Option<u64>| Renewals::new(ms(0), ms(ttl)).next_heartbeat(ms(0), lease.map(ms));
+        let next = |ttl, lease: Option<u64>| {
+            Renewals::new(ms(0), CandidateTimes::with_ttl(ms(ttl))).next_heartbeat(ms(0), lease.map(ms))
+        };
         assert_eq!([next(3_000, None), next(3_000, Some(300))], [ms(1_000), ms(100)]);
         assert_eq!([next(60_000, None), next(3_000, Some(0))], [ms(5_000), ms(10)]);
     }

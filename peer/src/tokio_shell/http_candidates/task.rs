@@ -11,7 +11,9 @@ use coterie_common::base::clock::time_including_suspend;
 use coterie_common::base::limits::GROUP_SHARDS_MAX;
 use coterie_common::net::platform::Process;
 use coterie_common::{EventLine, RejectReason, Rejection};
-use coterie_integrations::{CandidateError, CandidateEvent, CandidateTarget, Holding, StoppedWork};
+use coterie_integrations::{
+    CandidateError, CandidateEvent, CandidateTarget, CandidateTimes, Holding, StoppedWork,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -42,6 +44,8 @@ pub(super) enum Request {
     /// A renewal, with the process that has connected if that is known.
     Renew(Option<Arc<Process>>, Reply<Duration>),
     Release(Vec<StoppedWork>, Reply<()>),
+    /// The client wants no further work.
+    Stop(Reply<()>),
     Withdraw(Reply<()>),
 }
 
@@ -51,7 +55,7 @@ pub(super) async fn run(
     slot: Slot,
     leave_delay: LeaveDelay,
     target: CandidateTarget,
-    ttl: Duration,
+    times: CandidateTimes,
     process: Option<Arc<Process>>,
     reply: Reply<mpsc::Receiver<CandidateEvent>>,
 ) {
@@ -75,7 +79,7 @@ pub(super) async fn run(
             return drop(reply.send(Err(error)));
         }
     };
-    peer.log(started.with("ttl_ms", millis(ttl))).await;
+    peer.log(started.with("ttl_ms", millis(times.ttl))).await;
     let (events, stream) = mpsc::channel(UNSENT_EVENTS_MAX);
     // If the client has gone, the stream is dropped and the candidate sees that.
     let _ = reply.send(Ok(stream));
@@ -86,9 +90,10 @@ pub(super) async fn run(
         slot,
         held: BTreeMap::new(),
         announced_lease: Duration::ZERO,
-        renewals: Renewals::new(now, ttl),
+        renewals: Renewals::new(now, times),
         heartbeat_at: now,
         is_stopping: false,
+        is_client_stopping: false,
         leave_delay,
         process,
         is_recorded: false,
@@ -112,7 +117,9 @@ struct Candidate {
     announced_lease: Duration,
     renewals: Renewals,
     heartbeat_at: Duration,
+    /// Whether the peer is stopping.
     is_stopping: bool,
+    is_client_stopping: bool,
     leave_delay: LeaveDelay,
     /// The process with which the client's work ends, if the client has declared that.
     process: Option<Arc<Process>>,
@@ -127,6 +134,9 @@ impl Candidate {
         loop {
             if self.is_stopping && self.held.is_empty() {
                 return Err(Ending::Lost(LossReason::Left));
+            }
+            if self.is_client_stopping && self.held.is_empty() {
+                return Err(Ending::Withdrawn);
             }
             let now = self.check_deadline()?;
             let lease = self.peer.active_until().clone();
@@ -162,7 +172,7 @@ impl Candidate {
     /// Returns whether a new grant lets the client extend a deadline that the lease has limited. A client that waited for
     /// the next heartbeat would lose its work in a shorter stall of this peer.
     fn has_longer_lease(&self, now: Duration) -> bool {
-        let is_limited = !self.held.is_empty() && self.announced_lease < now + self.renewals.ttl();
+        let is_limited = !self.held.is_empty() && self.announced_lease < now + self.renewals.longest();
         is_limited && self.lease_end().is_some_and(|end| end > self.announced_lease + SAME_GRANT)
     }
 
@@ -191,7 +201,7 @@ impl Candidate {
     /// Makes this peer's successor wait for the client. Call it before the client may act within a lease.
     async fn record_work(&mut self) -> Result<(), Ending> {
         if let Some(state_dir) = self.slot.table.state_dir.as_ref().filter(|_| !self.is_recorded) {
-            state_dir.start_work(self.slot.number, self.renewals.ttl()).await.map_err(|error| {
+            state_dir.start_work(self.slot.number, self.renewals.longest()).await.map_err(|error| {
                 let detail = format!("the peer cannot write to its state directory: {error}");
                 Ending::Rejected(Rejection::new(RejectReason::Limit, detail))
             })?;
@@ -240,6 +250,11 @@ impl Candidate {
                 let _ = reply.send(self.release(&stopped));
                 // Many releases can keep a client from its heartbeats for a long time.
                 self.renewals.postpone_expiry(self.check_deadline()?);
+            }
+            Request::Stop(reply) => {
+                self.is_client_stopping = true;
+                self.source.withdraw();
+                let _ = reply.send(Ok(()));
             }
             Request::Withdraw(reply) => {
                 self.held.clear();
@@ -331,6 +346,7 @@ impl Candidate {
                 Some(request) = self.slot.requests.recv() => match request {
                     Request::Renew(sender, _) => self.check_declaration(sender.as_deref()),
                     Request::Release(stopped, reply) => drop(reply.send(self.release(&stopped))),
+                    Request::Stop(_) => {}
                     Request::Withdraw(reply) => return drop(reply.send(Ok(()))),
                 },
                 () = exited(self.process.clone()) => return self.source.explain(CLIENT_EXITED),
