@@ -62,7 +62,7 @@ type scriptedPeer struct {
 	points, attempts, running, withdrawn int
 	// settled is the time of the cancellation or of the last return of a function, whichever is later.
 	settled time.Time
-	// owesWithdrawal is true from the start of a function until a withdrawal arrives while none runs.
+	// owesWithdrawal is true from the start of a function, or from a report, until a withdrawal arrives while none runs.
 	owesWithdrawal bool
 }
 
@@ -117,7 +117,9 @@ func (p *scriptedPeer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	sleep(r.Context(), answerTime)
 	isFirst := false
-	if !strings.HasPrefix(r.URL.Path, "/v1/candidates/") {
+	if r.Method == "PUT" {
+		p.update(func() { p.owesWithdrawal = true })
+	} else if !strings.HasPrefix(r.URL.Path, "/v1/candidates/") {
 		p.update(func() { p.attempts++; isFirst = p.attempts == 1 })
 	}
 	switch {
@@ -129,6 +131,11 @@ func (p *scriptedPeer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			sleep(r.Context(), p.lineInterval)
 			p.send(w, r, text+"\n")
 		}
+	case r.URL.Path == "/v1/attachments":
+		p.send(w, r, `{"event":"attached","id":"web","check":"a"}`+"\n")
+		// The client makes two reports, and then the peer loses the instance.
+		sleep(r.Context(), 5*defaultInstanceTTL/reportsPerTTL/2)
+		p.update(func() { p.owesWithdrawal = p.owesWithdrawal && r.Context().Err() != nil })
 	default:
 		w.Header().Set("ETag", `"1"`)
 		p.send(w, r, `{"valid_ms":60000}`)
@@ -175,8 +182,7 @@ var calls = map[string]call{
 	"OwnShards": {70, func(ctx context.Context, c *Client, p *scriptedPeer) error {
 		return c.OwnShards(ctx, "g", 2, p.work)
 	}},
-	"Register": {12, func(ctx context.Context, c *Client, p *scriptedPeer) error {
-		p.owesWithdrawal = true
+	"Register": {20, func(ctx context.Context, c *Client, p *scriptedPeer) error {
 		return c.Register(ctx, Registration{Service: "web", Health: func(ctx context.Context) error {
 			p.pass()
 			sleep(ctx, answerTime)
@@ -185,6 +191,12 @@ var calls = map[string]call{
 	}},
 	"Watch": {12, func(ctx context.Context, c *Client, p *scriptedPeer) error {
 		return c.Watch(ctx, "web", func([]Instance) { p.function(func() {}) })
+	}},
+	"WatchLeader": {12, func(ctx context.Context, c *Client, p *scriptedPeer) error {
+		return c.WatchLeader(ctx, "e", func(*Holder) { p.function(func() {}) })
+	}},
+	"WatchOwners": {12, func(ctx context.Context, c *Client, p *scriptedPeer) error {
+		return c.WatchOwners(ctx, "g", func([]*Holder) { p.function(func() {}) })
 	}},
 	"Leader": {8, func(ctx context.Context, c *Client, _ *scriptedPeer) error {
 		return repeat(ctx, func() (*Holder, error) { return c.Leader(ctx, "e") })

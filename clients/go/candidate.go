@@ -27,7 +27,10 @@ const (
 	withdrawalTimeout = 2 * time.Second
 )
 
-var errExpired = fmt.Errorf("%w: its deadline has passed", ErrLost)
+var (
+	errExpired      = fmt.Errorf("%w: its deadline has passed", ErrLost)
+	errStreamClosed = errors.New("the peer has closed the stream")
+)
 
 // line is a line of a candidate's stream.
 type line struct {
@@ -71,6 +74,8 @@ type candidate struct {
 	tasks    map[int]*task
 	rerunAt  map[int]time.Time
 	finished chan *task
+	// After the caller's stop, the peer is asked once for no further shards. hasStopped means that it has agreed.
+	hasAskedToStop, hasStopped bool
 }
 
 // run returns the cause of the candidate's end. No function runs by then.
@@ -79,7 +84,7 @@ func (c *candidate) run(ctx context.Context, path string) error {
 	working, endWork := context.WithCancelCause(ctx)
 	c.alive, c.working, c.end = alive, working, func(cause error) { endWork(cause); endCandidate(cause) }
 	defer c.end(nil)
-	c.deadline = deadline{clock: systemClock, expire: func() { c.end(errExpired) }}
+	c.deadline = deadline{clock: systemClock, renew: c.renew, expire: func() { c.end(errExpired) }}
 	c.tasks, c.rerunAt, c.finished = map[int]*task{}, map[int]time.Time{}, make(chan *task)
 	defer context.AfterFunc(working, c.endIfStopped)()
 
@@ -117,7 +122,7 @@ func (c *candidate) endIfStopped() {
 
 // read passes the stream's lines on, and returns why it has ended.
 func (c *candidate) read(ctx context.Context, path string, lines chan<- line) error {
-	silence := time.AfterFunc(streamSilenceMax, func() { c.end(fmt.Errorf("%w: the peer is silent", ErrLost)) })
+	silence := time.AfterFunc(c.silenceMax(), func() { c.end(fmt.Errorf("%w: the peer is silent", ErrLost)) })
 	defer silence.Stop()
 	response, err := c.client.open(ctx, "POST", path, nil, "")
 	if err != nil {
@@ -128,11 +133,16 @@ func (c *candidate) read(ctx context.Context, path string, lines chan<- line) er
 	return fmt.Errorf("%w: %w", ErrLost, c.pass(json.NewDecoder(response.Body), silence, lines))
 }
 
+// silenceMax exceeds every pause of this process that the peer allows.
+func (c *candidate) silenceMax() time.Duration {
+	return max(streamSilenceMax, c.client.TTL)
+}
+
 func (c *candidate) pass(decoder *json.Decoder, silence *time.Timer, lines chan<- line) error {
 	for {
 		var next line
 		if err := decoder.Decode(&next); errors.Is(err, io.EOF) {
-			return errors.New("the peer has closed the stream")
+			return errStreamClosed
 		} else if err != nil {
 			return err
 		}
@@ -142,7 +152,7 @@ func (c *candidate) pass(decoder *json.Decoder, silence *time.Timer, lines chan<
 		silence.Stop()
 		select {
 		case lines <- next:
-			silence.Reset(streamSilenceMax)
+			silence.Reset(c.silenceMax())
 		case <-c.alive.Done():
 			return context.Cause(c.alive)
 		}
@@ -151,8 +161,11 @@ func (c *candidate) pass(decoder *json.Decoder, silence *time.Timer, lines chan<
 
 // serve returns when the candidate has ended.
 func (c *candidate) serve(lines <-chan line) {
-	for c.alive.Err() == nil {
+	for stopping := c.working.Done(); c.alive.Err() == nil; {
 		select {
+		case <-stopping:
+			stopping = nil
+			c.stop()
 		case next := <-lines:
 			c.handle(next)
 		case first := <-c.finished:
@@ -162,19 +175,32 @@ func (c *candidate) serve(lines <-chan line) {
 	}
 }
 
+// stop asks the peer for no further shards, and reports whether it has agreed. A leader needs only its withdrawal.
+func (c *candidate) stop() bool {
+	if !c.hasAskedToStop && c.hasShards && !c.deadline.isUnused() {
+		c.hasAskedToStop = true
+		err := c.client.call(c.alive, "POST", c.path+"/stop", nil, nil)
+		if c.hasStopped = err == nil; err != nil && c.alive.Err() == nil {
+			c.logger.Warn("coterie: the shards will move together, when the last function has returned", "error", err)
+		}
+	}
+	return c.hasStopped
+}
+
 func (c *candidate) handle(next line) {
 	switch next.Event {
 	case "waiting":
 		c.path = "/v1/candidates/" + next.Candidate
 		c.logger.Debug("coterie: campaigning")
 	case "heartbeat":
-		c.renew()
+		c.renew(requestTimeout)
 	case "leading":
 		// A heartbeat may wait behind thousands of these lines.
 		if c.deadline.isHalfOver() {
-			c.renew()
+			c.renew(requestTimeout)
 		}
-		if c.working.Err() == nil && c.tasks[next.Shard] == nil {
+		// After the caller's stop, the task runs no function, and only releases the shard.
+		if c.alive.Err() == nil && c.tasks[next.Shard] == nil {
 			c.start(next.Token, next.Shard)
 		}
 	case "release":
@@ -185,12 +211,14 @@ func (c *candidate) handle(next line) {
 }
 
 // renew extends the deadline. After a failed request, the work continues until the previous deadline.
-func (c *candidate) renew() {
+func (c *candidate) renew(timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(c.alive, timeout)
+	defer cancel()
 	asked := c.deadline.clock()
 	var answer struct {
 		Milliseconds int64 `json:"valid_ms"`
 	}
-	switch err := c.client.call(c.alive, "POST", c.path+"/renew", nil, &answer); {
+	switch err := c.client.call(ctx, "POST", c.path+"/renew", nil, &answer); {
 	case err == nil:
 		c.deadline.extend(asked, time.Duration(answer.Milliseconds)*time.Millisecond)
 	case hasStatus(err, http.StatusNotFound) || isPermanent(err):
@@ -269,8 +297,8 @@ func (c *candidate) releaseFinished(first *task) {
 			next = nil
 		}
 	}
-	// A stopping candidate would get the work again. Its withdrawal releases everything.
-	if c.working.Err() != nil {
+	// Unless the peer knows of the stop, this candidate would get the work again. Its withdrawal releases everything.
+	if c.working.Err() != nil && !c.stop() {
 		return
 	}
 	if err := c.client.call(c.alive, "POST", c.path+"/release", batch, nil); err != nil {

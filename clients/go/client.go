@@ -24,7 +24,6 @@ import (
 
 const (
 	defaultSocket = "/run/coterie/peer.sock"
-	defaultTTL    = 5 * time.Second
 
 	// The peer answers every request except a stream and a long poll within this time.
 	requestTimeout = 10 * time.Second
@@ -54,7 +53,8 @@ type Client struct {
 	EndsWithProcess bool
 
 	// TTL is how long the peer waits for this process before it moves the work or marks an instance unhealthy. It
-	// ranges from 200 ms to 60 s, and the default is 5 s. A longer TTL lets work survive a longer pause.
+	// ranges from 200 ms to 60 s, and the default is 10 s for work and 5 s for an instance. A longer TTL lets work survive a
+	// longer pause. The successor of a killed process waits for a TTL that you set, and otherwise for 4.5 s.
 	TTL time.Duration
 
 	// Logger receives retries and failures of work. The default is [slog.Default].
@@ -111,10 +111,6 @@ func (c *Client) logger() *slog.Logger {
 		return c.Logger
 	}
 	return slog.Default()
-}
-
-func (c *Client) ttl() time.Duration {
-	return cmp.Or(c.TTL, defaultTTL)
 }
 
 // open sends a request, and returns the response unless its status is an error. The caller closes the body.

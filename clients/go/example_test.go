@@ -69,6 +69,49 @@ func ExampleClient_Leader() {
 	// Output: web-1 leads
 }
 
+func ExampleClient_WatchLeader() {
+	ctx, stop := context.WithTimeout(context.Background(), time.Minute)
+	defer stop()
+	var client coterie.Client
+	err := client.WatchLeader(ctx, "backups", func(leader *coterie.Holder) {
+		if leader == nil {
+			fmt.Println("nobody leads")
+			go client.Lead(ctx, "backups", idle)
+		} else {
+			fmt.Println(leader.Name, "leads")
+			stop()
+		}
+	})
+	if err != nil {
+		log.Panic(err)
+	}
+	// Output:
+	// nobody leads
+	// web-1 leads
+}
+
+func ExampleClient_WatchOwners() {
+	ctx, stop := context.WithTimeout(context.Background(), time.Minute)
+	defer stop()
+	var client coterie.Client
+	go client.OwnShards(ctx, "mail", 2, idle)
+	err := client.WatchOwners(ctx, "mail", func(owners []*coterie.Holder) {
+		if len(owners) == 2 && owners[1] != nil {
+			fmt.Println(owners[1].Name, "owns shard 1")
+			stop()
+		}
+	})
+	if err != nil {
+		log.Panic(err)
+	}
+	// Output: web-1 owns shard 1
+}
+
+func idle(ctx context.Context, _ coterie.Work) error {
+	<-ctx.Done()
+	return nil
+}
+
 func ExampleClient_Owner() {
 	var client coterie.Client
 	owner, err := client.Owner(context.Background(), "idle-group", "customer-17")

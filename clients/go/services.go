@@ -3,22 +3,23 @@ package coterie
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
+	"log/slog"
+	"net"
 	"net/http"
 	"net/url"
-	"os"
+	"strings"
 	"time"
 )
 
 const (
-	// The instance reports its health this often in each TTL. A report also notices that the peer has restarted.
+	defaultInstanceTTL = 5 * time.Second
+
+	// The instance reports its health this often in each TTL.
 	reportsPerTTL = 5
-
-	// The peer removes the instance of a process that has crashed after this time. It is unavailable after one TTL.
-	deregisterAfter = "10m"
-
-	pollTime = 25 * time.Second
 )
 
 // Registration describes an instance of a service. Only Service is required.
@@ -29,11 +30,12 @@ type Registration struct {
 	// Port is the port at which the instance listens, or 0 for none.
 	Port int `json:"port"`
 
-	// ID is unique on the peer. The default is SERVICE-PORT, with the process ID in place of a missing port, and
-	// with a hash of any Address.
+	// ID is unique on the peer, and processes with one ID share the instance. The default is SERVICE-PORT, with a hash of
+	// any address. Without a port, it is random.
 	ID string `json:"-"`
 
-	// Address is the IP address or host name that clients connect to. The default is the peer's IP address.
+	// Address is the IP address or host name that clients connect to. The default is the peer's IP address, or that of
+	// this process if only that reaches it.
 	Address string `json:"address,omitempty"`
 
 	Tags     []string          `json:"tags,omitempty"`
@@ -47,48 +49,107 @@ type Registration struct {
 	Health func(ctx context.Context) error `json:"-"`
 }
 
-// Register keeps the instance registered, also over a restart of the peer. When ctx ends, it removes the instance and
-// returns nil. It returns an error only if a retry cannot help.
+// Register keeps the instance registered while this process runs, also over a restart of the peer. When ctx ends, it removes
+// the instance, unless another process shares it, and returns nil. It returns an error only if a retry cannot help.
 func (c *Client) Register(ctx context.Context, instance Registration) error {
-	id := cmp.Or(instance.ID, instance.defaultID())
-	health := healthCheck{check: instance.Health}
-	path, logger := "/v1/registrations/"+url.PathEscape(id), c.logger().With("instance", id)
-	check := map[string]string{"ttl": fmt.Sprint(c.ttl().Milliseconds(), "ms"), "deregister_after": deregisterAfter}
-	body := struct {
-		Registration
-		Checks []map[string]string `json:"checks"`
-	}{instance, []map[string]string{check}}
+	a := attachment{client: c, instance: instance, health: healthCheck{check: instance.Health}}
+	a.ttl, a.logger = cmp.Or(c.TTL, defaultInstanceTTL), c.logger().With("instance", cmp.Or(instance.ID, instance.Service))
+	return c.persist(ctx, a.logger, func() error { return a.run(ctx) })
+}
 
-	err := c.persist(ctx, logger, func() error {
-		err := c.call(ctx, "PUT", path, body, nil)
-		// The peer has the instance, and only its disk has failed. This loop registers again after the peer's restart.
-		if hasStatus(err, http.StatusInternalServerError) {
-			err = nil
-		}
-		for ; err == nil; sleep(ctx, c.ttl()/reportsPerTTL) {
-			if err = c.call(ctx, "PUT", path+"/health", health.report(ctx, c.ttl()), nil); err != nil {
-				break
-			}
-		}
-		return err
-	})
-	if err != nil {
+// attachment is this process's part in an instance. It lasts as long as a stream from the peer.
+type attachment struct {
+	client *Client
+	logger *slog.Logger
+	// The peer chooses a missing ID, and the instance keeps it after a restart of the peer.
+	instance Registration
+	health   healthCheck
+	ttl      time.Duration
+}
+
+// run holds one stream, until ctx ends or the peer loses the instance.
+func (a *attachment) run(ctx context.Context) error {
+	// The stream outlasts ctx, because the peer counts a stream that closes before the removal as a crash.
+	stream, closeStream := context.WithCancel(context.WithoutCancel(ctx))
+	defer closeStream()
+	health := a.health.report(ctx, a.ttl)["health"]
+	opening, endOpening := context.WithTimeout(ctx, requestTimeout)
+	defer endOpening()
+	if opening.Err() != nil {
+		return opening.Err()
+	}
+	keepStream := context.AfterFunc(opening, closeStream)
+	check, rest, err := a.open(stream, health)
+	if keepStream(); err != nil {
+		return cmp.Or(opening.Err(), err)
+	}
+	attached, lose := context.WithCancelCause(ctx)
+	go func() {
+		defer rest.Close()
+		_, err := io.Copy(io.Discard, rest)
+		lose(cmp.Or(err, errStreamClosed))
+	}()
+
+	path, query := "/v1/registrations/"+url.PathEscape(a.instance.ID), "?check="+url.QueryEscape(check)
+	if err := a.keepReporting(attached, path+"/health"+query); ctx.Err() == nil {
 		return err
 	}
 	removal, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawalTimeout)
 	defer cancel()
-	if err := c.call(removal, "DELETE", path, nil, nil); err != nil && !hasStatus(err, http.StatusNotFound) {
-		logger.Warn("coterie: the instance may stay available for its TTL", "error", err)
+	if err := a.client.call(removal, "DELETE", path+query, nil, nil); err != nil && !hasStatus(err, http.StatusNotFound) {
+		a.logger.Warn("coterie: the peer has not confirmed the removal", "error", err)
 	}
 	return nil
 }
 
-func (r Registration) defaultID() string {
-	id := fmt.Sprint(r.Service, "-", cmp.Or(r.Port, os.Getpid()))
-	if hash := sha256.Sum256([]byte(r.Address)); r.Address != "" {
-		id += fmt.Sprintf("-%x", hash[:4])
+// open returns the ID of this process's check, and the rest of the stream.
+func (a *attachment) open(ctx context.Context, health string) (string, io.ReadCloser, error) {
+	query := url.Values{"own_addresses": {ownAddresses()}}
+	if a.instance.ID != "" {
+		query.Set("id", a.instance.ID)
 	}
-	return id
+	body := struct {
+		Registration
+		Checks []map[string]string `json:"checks"`
+	}{a.instance, []map[string]string{{"ttl": fmt.Sprint(a.ttl.Milliseconds(), "ms"), "initial_health": health}}}
+	response, err := a.client.open(ctx, "POST", "/v1/attachments?"+query.Encode(), body, "")
+	if hasStatus(err, http.StatusNotFound) {
+		return "", nil, fmt.Errorf("%w; a registration needs a peer of release 0.6.0 or later", err)
+	} else if err != nil {
+		return "", nil, err
+	}
+	var first struct{ ID, Check string }
+	if err := json.NewDecoder(response.Body).Decode(&first); err != nil {
+		return "", nil, errors.Join(err, response.Body.Close())
+	}
+	a.instance.ID = first.ID
+	return first.Check, response.Body, nil
+}
+
+// keepReporting returns when ctx ends, or when the peer no longer has this process's check.
+func (a *attachment) keepReporting(ctx context.Context, path string) error {
+	for sleep(ctx, a.ttl/reportsPerTTL); ctx.Err() == nil; sleep(ctx, a.ttl/reportsPerTTL) {
+		err := a.client.call(ctx, "PUT", path, a.health.report(ctx, a.ttl), nil)
+		if hasStatus(err, http.StatusNotFound) || isPermanent(err) {
+			return err
+		} else if err != nil && ctx.Err() == nil {
+			a.logger.Warn("coterie: a report has failed", "error", err)
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// ownAddresses returns the addresses from which the peer learns whether this process shares its network.
+func ownAddresses() string {
+	// A sandbox may hide the interfaces. The instance then has the peer's address.
+	networks, _ := net.InterfaceAddrs()
+	var addresses []string
+	for _, it := range networks {
+		if network, isIP := it.(*net.IPNet); isIP {
+			addresses = append(addresses, network.IP.String())
+		}
+	}
+	return strings.Join(addresses, ",")
 }
 
 // healthCheck runs a function that may hang or panic. At most one call is outstanding.
@@ -128,64 +189,4 @@ func (h *healthCheck) run(ctx context.Context, timeout time.Duration) error {
 	case <-ctx.Done():
 		return fmt.Errorf("no answer in %v", timeout)
 	}
-}
-
-// Instance is an available instance of a service.
-type Instance struct {
-	// Address is HOST:PORT. It is empty if the instance has no port.
-	Address  string            `json:"address"`
-	ID       string            `json:"id"`
-	Host     string            `json:"host"`
-	Port     int               `json:"port"`
-	Tags     []string          `json:"instance_tags"`
-	Metadata map[string]string `json:"metadata"`
-	Weight   int               `json:"weight"`
-
-	// Member is the address of the instance's peer, and MemberTags has that peer's tags, such as its zone.
-	Member     string            `json:"member"`
-	MemberTags map[string]string `json:"tags"`
-}
-
-// Watch calls update with the available instances of the service, at first and after each change. While the peer is
-// down, the last list stands. Watch returns nil when ctx ends, and an error only if a retry cannot help.
-func (c *Client) Watch(ctx context.Context, service string, update func([]Instance)) error {
-	if service == "" {
-		return fmt.Errorf("%w: the service has no name", errInvalid)
-	}
-	path, etag := "/v1/services/"+url.PathEscape(service)+"?available=true", ""
-	poll := func() error {
-		ctx, cancel := context.WithTimeout(ctx, pollTime+requestTimeout)
-		defer cancel()
-		query := path
-		if etag != "" {
-			query += "&wait=" + pollTime.String()
-		}
-		response, err := c.open(ctx, "GET", query, nil, etag)
-		if err != nil {
-			return err
-		}
-		if response.StatusCode == http.StatusNotModified {
-			return decode(response, nil)
-		}
-		var answer struct {
-			Instances []Instance
-			Others    []Instance `json:"other_instances"`
-		}
-		if err := decode(response, &answer); err != nil {
-			return err
-		}
-		etag = response.Header.Get("ETag")
-		update(append(answer.Instances, answer.Others...))
-		if etag == "" {
-			return fmt.Errorf("the answer has no ETag")
-		}
-		return nil
-	}
-	return c.persist(ctx, c.logger().With("service", service), func() error {
-		for {
-			if err := poll(); err != nil {
-				return err
-			}
-		}
-	})
 }

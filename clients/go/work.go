@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"net/url"
 	"os"
+
+	"example.com/coterie.git/clients/go/internal/grant"
 )
 
 // These are causes of the end of a work's context. The cause can also be that of the caller's context.
@@ -18,6 +20,14 @@ var (
 	// ErrLost means that the deadline has passed, or that the peer has ended the work. A successor may already run.
 	ErrLost = errors.New("the work is lost")
 )
+
+var errNotGranted = fmt.Errorf("%w: nobody has granted it; in a test, use coterietest.Grant", ErrLost)
+
+func init() {
+	grant.NewWork = func(token uint64, shard int, working, alive context.Context) any {
+		return Work{Token: token, Shard: shard, ctx: working, alive: alive}
+	}
+}
 
 // Work is one term as a leader, or as the owner of one shard.
 type Work struct {
@@ -36,10 +46,10 @@ type Work struct {
 // [ErrLost] replaces an earlier reason.
 //
 // It reads both clocks, so it notices a pause at once. The process can still pause right after the check, and only the
-// token protects against that.
+// token protects against that. After a pause beyond the deadline, it waits up to 1 s for the peer to confirm the work.
 func (w Work) Check() error {
 	if w.ctx == nil {
-		return nil
+		return errNotGranted
 	} else if w.alive.Err() != nil {
 		return context.Cause(w.alive)
 	}
@@ -62,7 +72,7 @@ func (c *Client) Lead(ctx context.Context, election string, do Func) error {
 }
 
 // OwnShards runs do in a goroutine of its own for each shard that this process owns. Every worker of the group must
-// pass the same number of shards. It returns like [Client.Lead].
+// pass the same number of shards. It returns like [Client.Lead], and hands each shard over as soon as its do has returned.
 func (c *Client) OwnShards(ctx context.Context, group string, shards int, do Func) error {
 	path := fmt.Sprintf("/v1/shard-groups/%s/candidates?shards=%d&", url.PathEscape(group), shards)
 	return c.campaign(ctx, path, true, c.logger().With("group", group), do)
@@ -70,43 +80,13 @@ func (c *Client) OwnShards(ctx context.Context, group string, shards int, do Fun
 
 func (c *Client) campaign(ctx context.Context, path string, hasShards bool, logger *slog.Logger, do Func) error {
 	c.connect()
-	path += fmt.Sprintf("ttl=%dms", c.ttl().Milliseconds())
+	if c.TTL != 0 {
+		path += fmt.Sprintf("ttl=%dms&", c.TTL.Milliseconds())
+	}
 	if c.EndsWithProcess && c.isSocket {
-		path += fmt.Sprint("&ends_with_pid=", os.Getpid())
+		path += fmt.Sprint("ends_with_pid=", os.Getpid())
 	}
 	return c.persist(ctx, logger, func() error {
 		return (&candidate{client: c, logger: logger, do: do, hasShards: hasShards}).run(ctx, path)
 	})
-}
-
-// Holder is the member whose program leads an election or owns a shard.
-type Holder struct {
-	// Address is that of the member, and not of a service.
-	Address string
-	// Name is the member's name tag, if it has one.
-	Name string
-	// Token is the holder's fencing token.
-	Token uint64
-}
-
-// Leader returns the leader of the election, or nil if it has none.
-//
-// The answer may lag. Use it to route a request, and never to decide that this process leads.
-func (c *Client) Leader(ctx context.Context, election string) (*Holder, error) {
-	if election == "" {
-		return nil, fmt.Errorf("%w: the election has no name", errInvalid)
-	}
-	var answer struct{ Leader *Holder }
-	err := c.call(ctx, "GET", "/v1/elections/"+url.PathEscape(election), nil, &answer)
-	return answer.Leader, err
-}
-
-// Owner returns the owner of the shard that key belongs to, or nil if it has none. The answer may lag.
-func (c *Client) Owner(ctx context.Context, group, key string) (*Holder, error) {
-	var answer struct{ Owners []struct{ Owner *Holder } }
-	path := "/v1/shard-groups/" + url.PathEscape(group) + "/owners?key=" + url.QueryEscape(key)
-	if err := c.call(ctx, "GET", path, nil, &answer); err != nil || len(answer.Owners) == 0 {
-		return nil, err
-	}
-	return answer.Owners[0].Owner, nil
 }

@@ -1,8 +1,6 @@
 // One stream from the peer, with the work that it holds.
-import { describe, isPermanent, onAbort, sleep, WITHDRAWAL_TIMEOUT_MS } from './peer.js';
-
-/** A timer does not count the time for which the host is suspended, so the wall clock is read at this interval. */
-const WALL_CLOCK_INTERVAL_MS = 100;
+import { Deadline, readClocks, WALL_CLOCK_INTERVAL_MS } from './deadline.js';
+import { describe, isPermanent, lines, onAbort, sleep, WITHDRAWAL_TIMEOUT_MS } from './peer.js';
 
 /** The peer sends a heartbeat at least every 5 s. */
 const STREAM_SILENCE_MAX_MS = 15_000;
@@ -23,16 +21,10 @@ export class WorkEnded extends Error {
   }
 }
 
-const expired = () => new Error('its deadline has passed');
+/** Returns whether a function's exception only repeats that its signal has aborted. */
+export const isEndOfWork = (error) => error instanceof WorkEnded || error?.name === 'AbortError';
 
-async function* lines(response) {
-  let rest = '';
-  for await (const chunk of response.setEncoding('utf8').iterator({ destroyOnReturn: false })) {
-    const parts = (rest + chunk).split('\n');
-    rest = parts.pop();
-    yield* parts.filter(Boolean).map((part) => JSON.parse(part));
-  }
-}
+const expired = () => new Error('its deadline has passed');
 
 export class Candidate {
   #peer;
@@ -46,8 +38,11 @@ export class Candidate {
   #loss;
   /** Whether the caller has stopped. The renewals then continue until every function has returned. */
   #isStopping = false;
-  /** The last renewal, with both clocks as they were before its request. */
-  #renewal = { monotonic: 0, wall: 0, validMs: 0 };
+  /** Resolves to whether the peer has agreed to grant no further shards. */
+  #hasStopped = false;
+  #deadline = new Deadline();
+  /** It exceeds every pause of this process that the peer allows. */
+  #silenceMaxMs;
   #timer;
   /** The running functions by shard, which is undefined in an election. */
   #tasks = new Map();
@@ -56,7 +51,8 @@ export class Candidate {
   #finished = [];
   #releasing = Promise.resolve();
 
-  constructor(peer, work, log) {
+  constructor(peer, work, log, ttlMs = 0) {
+    this.#silenceMaxMs = Math.max(STREAM_SILENCE_MAX_MS, ttlMs);
     this.#peer = peer;
     this.#work = work;
     this.#log = log;
@@ -78,10 +74,6 @@ export class Candidate {
     return this.#alive.signal.reason;
   }
 
-  get #mayWork() {
-    return !this.#isStopping && !this.#alive.signal.aborted;
-  }
-
   #allReturned() {
     return Promise.all([...this.#tasks.values()].map((task) => task.done));
   }
@@ -92,14 +84,25 @@ export class Candidate {
 
   async #stop() {
     this.#isStopping = true;
+    // A leader needs only its withdrawal.
+    if (this.#tasks.size > 0 && !this.#tasks.has(undefined)) this.#hasStopped = this.#askToStop();
     this.#abortWork(new WorkEnded('stopped', 'the program stops'));
     await this.#allReturned();
     this.#end(new Error('the program stops'));
   }
 
+  async #askToStop() {
+    const { signal } = this.#alive;
+    return this.#peer.call('POST', `${this.#path}/stop`, { signal }).then(() => true, (error) => {
+      if (!signal.aborted) this.#log(`the shards will move together, when the last function has returned: ${describe(error)}`);
+      return false;
+    });
+  }
+
   #end(cause) {
     if (this.#alive.signal.aborted) return;
     clearTimeout(this.#timer);
+    this.#deadline.unwatch();
     this.#alive.abort(cause);
     this.#loss = new WorkEnded('lost', `the work is lost: ${describe(cause)}`);
     this.#abortWork(this.#loss);
@@ -107,16 +110,14 @@ export class Candidate {
 
   async #read(path, signal) {
     const onSilence = () => this.#end(new Error('the peer is silent'));
-    let silence = setTimeout(onSilence, STREAM_SILENCE_MAX_MS);
+    let silence = setTimeout(onSilence, this.#silenceMaxMs);
     try {
       const response = await this.#peer.open('POST', path, { signal });
-      // The abort of the stream is an error of the response, also when nothing reads it.
-      response.on('error', () => {});
       for await (const line of lines(response)) {
         clearTimeout(silence);
         if (this.#alive.signal.aborted) return;
         await this.#handle(line);
-        silence = setTimeout(onSilence, STREAM_SILENCE_MAX_MS);
+        silence = setTimeout(onSilence, this.#silenceMaxMs);
       }
       throw new Error('the peer has closed the stream');
     } finally {
@@ -131,8 +132,10 @@ export class Candidate {
       await this.#renew();
     } else if (event === 'leading') {
       // A heartbeat may wait behind thousands of these lines.
-      if (this.#remainingMs() <= this.#renewal.validMs / 2) await this.#renew();
-      if (this.#mayWork && !this.#tasks.has(shard)) this.#start(token, shard);
+      if (this.#deadline.isHalfOver()) await this.#renew();
+      if (this.#alive.signal.aborted || this.#tasks.has(shard)) return;
+      if (this.#isStopping) this.#release({ token, shard, failed: false });
+      else this.#start(token, shard);
     } else if (event === 'release' && this.#tasks.get(shard)?.token === token) {
       this.#tasks.get(shard).controller.abort(new WorkEnded('released', 'the peer asks for a release'));
     } else if (event === 'lost') {
@@ -142,10 +145,10 @@ export class Candidate {
 
   /** Extends the deadline. After a failed request, the work continues until the previous deadline. */
   async #renew() {
-    const asked = { monotonic: performance.now(), wall: Date.now() };
+    const asked = readClocks();
     try {
       const { answer } = await this.#peer.call('POST', `${this.#path}/renew`, { signal: this.#alive.signal });
-      this.#renewal = { ...asked, validMs: Number(answer.valid_ms) || 0 };
+      this.#deadline.extend(asked, Number(answer.valid_ms) || 0);
       this.#watchDeadline();
     } catch (error) {
       if (error?.status === 404 || isPermanent(error)) throw error;
@@ -153,10 +156,9 @@ export class Candidate {
     }
   }
 
-  /** The monotonic clock stops while the host is suspended, and the wall clock can be set back. */
+  /** Returns the time for which the work may continue. After a pause, it blocks for a renewal. */
   #remainingMs() {
-    const { monotonic, wall, validMs } = this.#renewal;
-    return validMs - Math.max(performance.now() - monotonic, Date.now() - wall);
+    return this.#alive.signal.aborted ? 0 : this.#deadline.settle();
   }
 
   #watchDeadline() {
@@ -169,6 +171,7 @@ export class Candidate {
 
   #start(token, shard) {
     const task = { token, shard, controller: new AbortController() };
+    this.#deadline.watch(this.#peer, `${this.#path}/renew`);
     this.#tasks.set(shard, task);
     // The function starts in a microtask, so that `done` is set before it can stop the program.
     task.done = Promise.resolve().then(() => this.#execute(task)).then((failed) => this.#finish(task, failed));
@@ -203,7 +206,7 @@ export class Candidate {
         log('the work has failed', error);
         return true;
       }
-      if (!(error instanceof WorkEnded) && error?.name !== 'AbortError') log('the work has thrown while it stopped', error);
+      if (!isEndOfWork(error)) log('the work has thrown while it stopped', error);
       return false;
     } finally {
       forget();
@@ -213,15 +216,21 @@ export class Candidate {
 
   #finish({ token, shard, controller }, failed) {
     this.#tasks.delete(shard);
+    if (this.#tasks.size === 0) this.#deadline.unwatch();
     controller.abort(new WorkEnded('released', 'the work has returned'));
-    this.#finished.push({ token, shard, failed });
+    this.#release({ token, shard, failed });
+  }
+
+  #release(work) {
+    this.#finished.push(work);
     this.#releasing = this.#releasing.then(() => this.#releaseFinished()).catch((error) => this.#end(error));
   }
 
   async #releaseFinished() {
+    // Unless the peer knows of the stop, this candidate would get the work again. Its withdrawal releases everything.
+    if (this.#isStopping && !(await this.#hasStopped)) return;
     const body = this.#finished.splice(0);
-    // A stopping candidate would get the work again. Its withdrawal releases everything.
-    if (body.length === 0 || !this.#mayWork) return;
+    if (body.length === 0 || this.#alive.signal.aborted) return;
     await this.#peer.call('POST', `${this.#path}/release`, { body, signal: this.#alive.signal });
   }
 }

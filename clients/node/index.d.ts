@@ -14,7 +14,8 @@ export interface ClientOptions {
   endsWithProcess?: boolean;
   /**
    * How long the peer waits for this process before it moves the work or marks an instance unhealthy, from 200 to 60,000. The
-   * default is 5,000. A longer time lets work survive a longer pause.
+   * default is 10,000 for work and 5,000 for an instance. A longer time lets work survive a longer pause. The successor of a killed
+   * process waits for a time that you set, and otherwise for 4.5 s.
    */
   ttlMs?: number;
   /** Receives retries and failures of work. The default is `console`. */
@@ -37,6 +38,7 @@ export interface Work {
   /**
    * Throws a `WorkEnded` unless the function may act. Call it before each action. It reads both clocks, so it notices a pause
    * before the signal does. The process can still pause right after the check, and only the token protects against that.
+   * After a pause beyond the deadline, it blocks for up to 1 s while the peer confirms the work.
    */
   readonly check: () => void;
 }
@@ -64,9 +66,9 @@ export interface Registration {
   service: string;
   /** The port at which the instance listens, if it has one. */
   port?: number;
-  /** Unique on the peer. The default is `SERVICE-PORT`, with the process ID in place of a missing port, and with a hash of any address. */
+  /** Processes with one ID share the instance. The default is `SERVICE-PORT`, with a hash of any address. Without a port, it is random. */
   id?: string;
-  /** The IP address or host name that clients connect to. The default is the peer's IP address. */
+  /** The IP address or host name that clients connect to. The default is the peer's IP address, or that of this process if only that reaches it. */
   address?: string;
   tags?: string[];
   metadata?: Record<string, string>;
@@ -113,19 +115,29 @@ export class WorkEnded extends Error {
 }
 
 /**
- * Connects to one peer. `lead`, `ownShards`, `register` and `watch` reconnect with a backoff. They fail only if a retry cannot help,
+ * Connects to one peer. `lead`, `ownShards`, `register` and the watches reconnect with a backoff. They fail only if a retry cannot help,
  * as with an invalid name or a wrong token.
  */
 export class Client {
   constructor(options?: ClientOptions);
   /** Runs `work` whenever this process leads. When the signal aborts, it waits for `work`, hands over, and resolves. */
   lead(election: string, work: WorkFunction, options?: CallOptions): Promise<void>;
-  /** Runs `work` for each shard that this process owns, and ends like `lead`. Every worker must pass the same number of shards. */
+  /**
+   * Runs `work` for each shard that this process owns, and ends like `lead`. It hands each shard over as soon as its `work` has
+   * settled. Every worker must pass the same number of shards.
+   */
   ownShards(group: string, shards: number, work: WorkFunction, options?: CallOptions): Promise<void>;
-  /** Keeps the instance registered, also over a restart of the peer. When the signal aborts, it removes the instance and resolves. */
+  /**
+   * Keeps the instance registered while this process runs, also over a restart of the peer. When the signal aborts, it removes the
+   * instance, unless another process shares it, and resolves.
+   */
   register(instance: Registration, options?: CallOptions): Promise<void>;
   /** Yields the available instances, at first and after each change. While the peer is down, the last list stands. */
   watch(service: string, options?: CallOptions): AsyncGenerator<Instance[], void, undefined>;
+  /** Yields the leader or null, at first and after each change. It can skip a leader that led only briefly. */
+  watchLeader(election: string, options?: CallOptions): AsyncGenerator<Holder | null, void, undefined>;
+  /** Yields the owner of each shard or null, at first and after each change. The index is the shard. */
+  watchOwners(group: string, options?: CallOptions): AsyncGenerator<(Holder | null)[], void, undefined>;
   /** Returns the leader, if there is one. The answer may lag, so never use it to decide that this process leads. */
   leader(election: string, options?: CallOptions): Promise<Holder | null>;
   /** Returns the owner of the shard that `key` belongs to, if it has one. The answer may lag. */

@@ -58,6 +58,18 @@ export async function withTimeout(milliseconds, parent, action) {
   }
 }
 
+/** Yields the JSON lines of a stream. */
+export async function* lines(response) {
+  // The abort of the stream is an error of the response, also when nothing reads it.
+  response.on('error', () => {});
+  let rest = '';
+  for await (const chunk of response.setEncoding('utf8').iterator({ destroyOnReturn: false })) {
+    const parts = (rest + chunk).split('\n');
+    rest = parts.pop();
+    yield* parts.filter(Boolean).map((part) => JSON.parse(part));
+  }
+}
+
 /** The delays between the attempts of one task. */
 export class Backoff {
   #delay = FIRST_RETRY_MS;
@@ -89,6 +101,8 @@ export class Peer {
 
   constructor({ peer, token, tls }) {
     peer ||= process.env.COTERIE_SOCKET || DEFAULT_SOCKET;
+    /** With these, another thread reaches the same peer. */
+    this.settings = { peer, token, tls };
     this.isSocket = !peer.includes('://');
     this.#url = this.isSocket ? 'http://localhost' : peer.replace(/\/+$/, '');
     const protocol = { 'http:': http, 'https:': https }[new URL(this.#url).protocol];

@@ -24,6 +24,10 @@ func exists(file string) bool {
 	return err == nil
 }
 
+func hangs(shard int) bool {
+	return exists(control("hang")) || exists(control(fmt.Sprint("hang-", shard)))
+}
+
 func write(store string, token uint64) {
 	connection, err := net.DialTimeout("tcp", store, time.Second)
 	if err != nil {
@@ -43,10 +47,10 @@ func work(ctx context.Context, work coterie.Work) error {
 	}
 	for work.Check() == nil {
 		write(os.Args[3+work.Shard], work.Token)
-		if exists(control("hang")) {
+		if hangs(work.Shard) {
 			fmt.Println("hanging", work.Shard)
 			stop := context.AfterFunc(ctx, func() { fmt.Println("cancelled", work.Shard, context.Cause(ctx)) })
-			for exists(control("hang")) {
+			for hangs(work.Shard) {
 				time.Sleep(10 * time.Millisecond)
 			}
 			stop()
@@ -84,6 +88,15 @@ func run(ctx context.Context, client *coterie.Client) error {
 		tags, metadata := []string{"v2"}, map[string]string{"k": "v"}
 		instance := coterie.Registration{Service: "web", Address: os.Args[3], Port: 80, Tags: tags, Metadata: metadata, Health: health}
 		return client.Register(ctx, instance)
+	case "serve":
+		// The first instance accepts no connection.
+		go client.Register(ctx, coterie.Registration{Service: "deaf", Port: 8001})
+		listener, err := net.Listen("tcp", ":8000")
+		if err != nil {
+			return err
+		}
+		defer listener.Close()
+		return client.Register(ctx, coterie.Registration{Service: "web", Port: 8000})
 	case "watch":
 		return client.Watch(ctx, "web", func(instances []coterie.Instance) {
 			var texts []string

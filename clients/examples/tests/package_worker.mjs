@@ -7,6 +7,7 @@ import { Client } from 'coterie';
 
 const [kind, peer, ...rest] = process.argv.slice(2);
 const has = (name) => existsSync(`${name}-${process.pid}`);
+const hangs = (shard) => has('hang') || has(`hang-${shard}`);
 
 // A suspended host advances only the wall clock.
 const now = Date.now;
@@ -25,10 +26,10 @@ async function work({ shard, token, signal, check }) {
     while (!has('return')) {
       check();
       await write(rest[shard], token);
-      if (has('hang')) {
+      if (hangs(shard)) {
         console.log(`hanging ${shard}`);
         signal.onabort = () => console.log(`cancelled ${shard} ${signal.reason.message}`);
-        while (has('hang')) await sleep(10);
+        while (hangs(shard)) await sleep(10);
         await Promise.resolve().then(check).catch((error) => console.log(`checked ${error.message}`));
       }
       if (has(`fail-${shard}`)) throw new Error('broken');

@@ -1,7 +1,8 @@
 """Runs the same cases with the Go and the Node package, against real peers.
 
 A worker takes `KIND PEER ARGUMENT...`. As `leader` or `shards`, it writes to one store for each shard.
-A file `NAME-PID` in its directory makes its function `hang`, `return`, or end with `fail-SHARD` or `panic-SHARD`.
+A file `NAME-PID` in its directory makes its function `hang`, `hang-SHARD`, `return`, or end with
+`fail-SHARD` or `panic-SHARD`.
 """
 
 import hashlib
@@ -161,6 +162,65 @@ def test_stopping_worker_hands_over_when_its_hung_shard_returns(tmp_path, langua
         assert "started" not in other.process.output()
         hang.unlink()
         contest.wait_for_holders("one owner", lambda holders: set(holders) == {other})
+
+
+@every_language
+def test_stopping_worker_hands_each_shard_over_and_takes_no_other(tmp_path, language, worker):
+    with Cluster(tmp_path, lease=SHORT_LEASE) as cluster:
+        contest = start_pair(cluster, language, [*worker, "shards"], [Store(cluster) for _ in range(4)])
+        owners = wait_for_balance(contest)
+        victim = owners[0]
+        [other] = set(contest.candidates) - {victim}
+        hang = control(victim.process, "hang-0")
+        victim.process.wait_for_output("^hanging 0")
+        victim.process.child.terminate()
+        contest.wait_for_holders("the quick shard", lambda holders: set(holders[1:]) == {other})
+        other.process.kill()
+        group = "/v1/shard-groups/writers"
+        wait_for("three free shards", lambda: request(victim.port, "GET", group).json()["unowned"], 3)
+        hang.unlink()
+        assert victim.process.child.wait(60) == 0
+        victim.peer.wait_for_output("HTTP_CANDIDATE_ENDED.* reason=withdrawn")
+
+
+@every_language
+@pytest.mark.parametrize(("paused", "lease"), [("program", "1s"), ("host", None)])
+def test_work_survives_a_pause_of_8_seconds(tmp_path, language, worker, paused, lease):
+    with Cluster(tmp_path, lease=lease) as cluster:
+        contest = start_pair(cluster, language, [*worker, "leader"], [store := Store(cluster)])
+        [leader] = contest.wait_for_holders("a leader")
+        processes = [leader.process, leader.peer] if paused == "host" else [leader.process]
+        for process in processes:
+            process.pause()
+        time.sleep(8)
+        count = len(store.writes)
+        for process in processes:
+            process.resume()
+        wait_until("further writes", lambda: len(store.writes) > count + 20)
+        assert len({write.token for write in store.writes}) == 1 and "returned" not in leader.process.output()
+
+
+@every_language
+def test_workers_on_one_port_share_an_instance_until_the_last_is_killed(tmp_path, worker):
+    with Cluster(tmp_path) as cluster:
+        _, port = cluster.start_peer("--socket", "peer.sock")
+        watcher = cluster.start("watcher", *worker, "watch", "peer.sock")
+        watcher.wait_for_output(r"^instances \[\]")
+
+        def checks():
+            return [check for it in request(port, "GET", "/v1/registrations").json() for check in it["checks"]]
+
+        services = [cluster.start("service", *worker, "register", "peer.sock", "web.example") for _ in range(3)]
+        wait_for("three processes", lambda: len(checks()), 3)
+        watcher.wait_for_output(r"web.example:80 v2 v\]\n")
+        watcher.skip_output()
+        services[0].terminate()
+        services[1].kill()
+        wait_for("one process", lambda: len(checks()), 1)
+        assert watcher.output() == ""
+        services[2].kill()
+        watcher.wait_for_output(r"^instances \[\]")
+        assert [check["output"] for check in checks()] == ["its process has ended"]
 
 
 @every_language
@@ -390,6 +450,7 @@ def test_node_notices_a_suspended_host(tmp_path, installed):
         control(client, "hang")
         client.wait_for_output("^hanging")
         peer.stop_heartbeats()
+        peer.valid_ms = 0
         control(client, "suspend")
         client.wait_for_output("^cancelled .*deadline has passed")
 

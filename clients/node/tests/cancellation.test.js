@@ -25,15 +25,16 @@ const STREAM_LINES = [
   { event: 'lost', reason: 'expired' },
 ];
 
-const ANSWER = { valid_ms: 60_000, instances: [], owners: [] };
+const ANSWER = { valid_ms: 60_000, instances: [], owners: [], id: 'web', check: 'a' };
 
 /** Counts the points of an exchange, and aborts the caller's signal at one of them. */
 class ScriptedPeer {
   controller = new AbortController();
   points = 0;
   attempts = 0;
+  reports = 0;
   running = 0;
-  /** True from the start of a function until a withdrawal arrives while none runs. */
+  /** True from the start of a function, or from a report, until a withdrawal arrives while none runs. */
   owesWithdrawal = false;
 
   /** After the abort, the peer continues no request whose method is in `hanging`. */
@@ -58,14 +59,20 @@ class ScriptedPeer {
 
   async serve(request, response) {
     let lines = request.url.includes('/candidates?') ? STREAM_LINES : [ANSWER];
+    const isAttachment = request.url.startsWith('/v1/attachments');
     if (request.method === 'DELETE') {
       this.owesWithdrawal = this.running > 0;
+    } else if (request.method === 'PUT') {
+      this.owesWithdrawal ||= !this.controller.signal.aborted;
+      // The peer loses the instance at its third report.
+      if (++this.reports % 3 === 0) response.statusCode = 404;
     } else if (!request.url.startsWith('/v1/candidates/') && ++this.attempts === 1) {
       [response.statusCode, lines] = [503, [{ detail: 'not ready' }]];
     }
     response.setHeader('ETag', '"1"');
     for (const line of lines) await this.send(request, response, line);
-    response.end();
+    if (response.statusCode === 404) this.owesWithdrawal = false;
+    if (!isAttachment || response.statusCode !== 200) response.end();
   }
 
   work = async ({ signal }) => {
@@ -88,8 +95,7 @@ async function repeat(signal, request) {
 const CALLS = {
   lead: [70, (client, peer, signal) => client.lead('e', peer.work, { signal })],
   ownShards: [70, (client, peer, signal) => client.ownShards('g', 2, peer.work, { signal })],
-  register: [12, (client, peer, signal) => {
-    peer.owesWithdrawal = true;
+  register: [22, (client, peer, signal) => {
     const health = () => {
       peer.pass();
       return signal.aborted ? new Promise(() => {}) : true;
@@ -99,6 +105,18 @@ const CALLS = {
   watch: [12, async (client, peer, signal) => {
     for await (const instances of client.watch('web', { signal })) {
       assert.deepEqual(instances, []);
+      peer.pass();
+    }
+  }],
+  watchLeader: [12, async (client, peer, signal) => {
+    for await (const leader of client.watchLeader('e', { signal })) {
+      assert.equal(leader, null);
+      peer.pass();
+    }
+  }],
+  watchOwners: [12, async (client, peer, signal) => {
+    for await (const owners of client.watchOwners('g', { signal })) {
+      assert.deepEqual(owners, []);
       peer.pass();
     }
   }],
