@@ -10,7 +10,7 @@ import signal
 import time
 from pathlib import Path
 
-from nodes import DEADLINE
+from nodes import DEADLINE, IS_LAST_RELEASE
 from support import ClusterTest, FaultTest, first, until, wait_until, within_deadline
 
 import coterie
@@ -163,7 +163,11 @@ class ArgumentTest(ClusterTest):
     def test_member_chooses_a_shorter_lease(self):
         member = self.join(lease=3)
         wait_until(member.is_active, "the lease")
-        self.assertLess(member.active_until(), time.monotonic() + 3)
+        if IS_LAST_RELEASE:
+            # Those seeds grant every member their own lease of 5 s.
+            wait_until(lambda: (member.active_until() or 0) > time.monotonic() + 3, "the seeds' lease")
+        else:
+            self.assertLess(member.active_until(), time.monotonic() + 3)
         for value in (0.1, 61, "3s", True):
             with self.subTest(value), self.assertRaisesRegex(ValueError, "lease"):
                 self.join(lease=value)
