@@ -98,6 +98,10 @@ impl Checker {
 
     /// Returns the name and message of the first invariant that a cut of outgoing connections still blocks.
     pub fn find_blocked(&self, now: Instant) -> Option<(&'static str, String)> {
+        // Such a cluster grants no work, with or without a cut.
+        if self.truth.grants_no_leases() {
+            return None;
+        }
         let find =
             |invariant: &dyn Invariant| Some((invariant.name(), invariant.find_blocked(now, &self.truth)?));
         self.invariants.iter().find_map(|invariant| find(invariant.as_ref()))
