@@ -50,7 +50,8 @@ pub async fn dial_host(host: &str, port: u16, time_limit: Duration) -> Result<Tc
 
 /// Like [`dial_host`], for a seed. It uses the seed's last addresses while the name server fails.
 ///
-/// The kernel repeats an unanswered SYN only after a second. A caller that cannot wait so long sets `repeat_after`.
+/// The kernel retransmits a SYN after 1 s. With `repeat_after`, this opens another connection at that interval
+/// until one attempt ends.
 pub async fn dial_seed(
     host: &str,
     port: u16,

@@ -315,7 +315,8 @@ fn instances_hide_a_service_of_a_discarded_history() {
     assert_passes_with_reset("instances_hide_a_service_of_a_discarded_history");
 }
 
-/// A seed goes back to version 8 before the bootstrap, so the cluster grants no leases. A cut is then not why nobody leads.
+/// A seed is downgraded to version 8 before the bootstrap, so the cluster grants no leases and elects no leader. The
+/// checker must not blame a peer's network cut for that.
 #[test]
 fn cut_blocks_no_work_in_a_cluster_without_leases() {
     run_pinned("cut_blocks_no_work_in_a_cluster_without_leases");
