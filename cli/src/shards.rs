@@ -16,7 +16,7 @@ use coterie_common::{MemberId, View};
 use coterie_integrations::{ShardGroupJson, ShardGroupsJson, ShardOwnersJson, ShardSelection};
 use serde::Serialize;
 
-use crate::elections::format_name_tag;
+use crate::elections::{format_name_tag, format_program};
 use crate::seed_client::unconfirmed_warning;
 use crate::seed_client::{AnySeed, print};
 use crate::snapshot::observe;
@@ -131,7 +131,7 @@ fn format_absent(name: &str) -> String {
 }
 
 fn format_group(group: &GroupSummary, failures: &Failures) -> String {
-    let GroupSummary { name, epoch, shards, unowned, candidates } = group;
+    let GroupSummary { name, epoch, shards, unowned, candidates, .. } = group;
     let state = GroupState::new(group.clone(), failures);
     let marks = [
         mark(group.hanging().is_some(), "hanging"),
@@ -165,7 +165,7 @@ fn format_candidates(name: &str, groups: &[GroupSummary], failures: &Failures, v
             mark(failures.unreachable.contains(&id.member), "unreachable"),
         ]
         .concat();
-        let name = format_name_tag(view, id.member);
+        let name = format_program(group.programs.get(&id)) + &format_name_tag(view, id.member);
         format!("{address} incarnation={incarnation} owned={owned} releasing={releasing}{age}{marks}{name}")
     });
     [format_group(group, failures)].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
@@ -186,7 +186,7 @@ fn format_owners(name: &str, table: &ShardTable, shards: &[u32], failures: &Fail
         let MemberId { address, incarnation } = candidate.member;
         let releasing = mark(is_release_requested, "releasing");
         let unreachable = mark(failures.unreachable.contains(&candidate.member), "unreachable");
-        let tag = format_name_tag(view, candidate.member);
+        let tag = format_program(table.program(candidate)) + &format_name_tag(view, candidate.member);
         format!(
             "{name} shard={shard} owner={address} incarnation={incarnation} token={token}{releasing}{unreachable}{tag}"
         )

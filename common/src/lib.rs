@@ -54,6 +54,7 @@ pub use identity::key_change::{KeyChange, SeedKey};
 pub use identity::member::{Epoch, Incarnation, Member, MemberId, RunId, Tags, Wire, format_tags, tag_bytes};
 pub use identity::proof::Proof;
 pub use state::election::{Campaign, CampaignUpdate, KnownLeaders, Leaders};
+pub use state::program::Program;
 pub use state::rejection::{RejectReason, Rejection};
 pub use state::service::{
     Advertisement, Availability, Catalog, CatalogUpdate, ConsulFields, Endpoint, Health, HealthReasons,

@@ -14,6 +14,8 @@ use coterie_common::history::{
     HistoryQuery, HistorySubject, InstanceChange, InstanceEvent, MemberEvent, Moment, ShardsChange,
     UpdateKind,
 };
+use coterie_common::state::election::LeaderChanges;
+use coterie_common::state::program::SecretHash;
 use coterie_common::state::record::{
     Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
 };
@@ -24,20 +26,22 @@ use coterie_common::wire::codec::{self, Decoded};
 use coterie_common::wire::message::{
     Answer, BallotId, Capacity, Cause, CloseReason, ClusterId, CompactChange, ContentDigest, Credentials,
     DeathProposal, DeathReport, DirectoryState, Evidence, Expired, Failures, ForwardedRequest, GroupFailures,
-    Head, History, HolderMessage, Joiner, JurorVote, Lapse, LapseProposal, Lease, LinkMessage, Links,
-    LogHello, LogMessage, LogPosition, MarkCount, MemberChange, MemberProgress, MemberReport, MeshMessage,
-    OriginSummary, Outages, OwnAction, OwnRequest, ProbeCapacity, Reachability, ReachabilityProposal,
-    RegisterProposal, Registration, Relay, Renewal, RenewalBallotMessage, RenewalMessage, ResourceUse,
-    Revocation, Revoked, Roster, Rumor, RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics,
-    SeedRecord, SeedStatus, SessionMessage, SharedRoster, SilenceMessage, SoftState, Span, Stages,
-    StateMessage, Subject, SyncMessage, TagUpdate, TransferMessage, ViewDigest, Vote, VoteReply,
+    Head, History, HolderMessage, Inheritance, InheritedWork, Joiner, JurorVote, Lapse, LapseProposal, Lease,
+    LinkMessage, Links, LogHello, LogMessage, LogPosition, MarkCount, MemberChange, MemberProgress,
+    MemberReport, MeshMessage, OriginSummary, Outages, OwnAction, OwnRequest, ProbeCapacity, ProgramMessage,
+    Reachability, ReachabilityProposal, RegisterProposal, Registration, Relay, Renewal, RenewalBallotMessage,
+    RenewalMessage, ResourceUse, Revocation, Revoked, Roster, Rumor, RumorId, SeedChange, SeedFinding,
+    SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage, SharedRoster, SilenceMessage,
+    SoftState, Span, Stages, StateMessage, Subject, SyncMessage, TagUpdate, TransferMessage, ViewDigest,
+    Vote, VoteReply, Waiting,
 };
 use coterie_common::{
     Address, Advertisement, Amounts, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change,
     ConsulFields, Ended, Ending, Epoch, Event, Finding, Health, Histogram, HostEvidence, Incarnation,
     InstanceChanges, Leaders, Member, MemberId, MemberInstanceChanges, MemberInstances, Message, Past,
-    RejectReason, Rejection, Restriction, Rights, RunId, Scope, SecretKey, SeedKey, Service, ServiceInstance,
-    ServiceUpdate, TaggedAddress, Timestamp, Token, TokenRenewals, TokenSummary, Version, VersionRange, Wire,
+    Program, RejectReason, Rejection, Restriction, Rights, RunId, Scope, SecretKey, SeedKey, Service,
+    ServiceInstance, ServiceUpdate, TaggedAddress, Timestamp, Token, TokenRenewals, TokenSummary, Version,
+    VersionRange, Wire,
 };
 
 fn at(port: u16) -> Address {
@@ -454,7 +458,7 @@ fn second_version() -> Vec<Message> {
 /// Returns the messages that version 3 adds.
 fn third_version() -> Vec<Message> {
     let leader = Campaign { member: id(6001), number: 3, token: 8 };
-    let leaders = Arc::new(Leaders { epoch: Epoch(9), elections: [("jobs".to_owned(), leader)].into() });
+    let leaders = Arc::new(Leaders::new(Epoch(9), [("jobs".to_owned(), leader)].into()));
     let update = CampaignUpdate { member: id(6001), sequence: 4, campaigns: [(3, "jobs".to_owned())].into() };
     let campaigns = own(OwnAction::Campaigns(update));
     let sessions = [
@@ -635,6 +639,7 @@ fn records() -> [Message; 7] {
     let candidate =
         CandidateSummary { id: owner, owned: 3, releasing: 2, releasing_for, is_withdrawing: true };
     let summary = GroupSummary {
+        programs: [].into(),
         name: "a".to_owned(),
         epoch: Epoch(10),
         shards: 4,
@@ -810,7 +815,9 @@ fn history() -> Vec<Message> {
             EventCause::Update(member, UpdateKind::ReleasedOnRequest(Epoch(3))),
         ),
     ];
-    let event = |(kind, cause)| (moment, HistoryEvent { kind, cause, claim: Some(name()), actor: None });
+    let event = |(kind, cause)| {
+        (moment, HistoryEvent { kind, cause, claim: Some(name()), actor: None, program: None })
+    };
     let gaps = vec![Gap { subject: name(), until: moment }];
     let part = HistoryPart {
         starts: Some(moment),
@@ -1142,7 +1149,41 @@ fn ninth_version() -> Vec<Message> {
         HolderMessage::List([(member, time)].into()),
     ];
     let sessions = sessions.map(|it| Message::Session(SessionMessage::Holder(it)));
-    sessions.into_iter().chain([Message::Mesh(MeshMessage::HolderRequest { member, time })]).collect()
+    let holders = sessions.into_iter().chain([Message::Mesh(MeshMessage::HolderRequest { member, time })]);
+    let program = Program::new("api".to_owned(), Some("db:80".to_owned())).unwrap();
+    let leader = ("a".to_owned(), Campaign { member, number: 1, token: 4 }, Some(program.clone()));
+    let changes = LeaderChanges {
+        previous: Some(Epoch(3)),
+        epoch: Epoch(4),
+        vacated: vec!["b".to_owned()],
+        elected: vec![leader],
+    };
+    let work = InheritedWork {
+        number: 1,
+        name: "a".to_owned(),
+        shards: 2,
+        is_withdrawing: false,
+        holdings: vec![(1, 4)],
+        secret: Some(SecretHash::of("secret")),
+        renewal: time,
+    };
+    let inheritance = Inheritance {
+        lease: time,
+        campaigns: vec![],
+        candidacies: vec![work],
+        extensions: Default::default(),
+    };
+    let programs = [
+        ProgramMessage::Leaders(Arc::new(changes)),
+        ProgramMessage::OfCandidacies([(CandidateId { member, number: 1 }, program.clone())].into()),
+        ProgramMessage::WaitingRequest(Some("a".to_owned())),
+        ProgramMessage::Waiting(
+            [("a".to_owned(), Waiting { count: 2, first: vec![(at(2), Some(program))] })].into(),
+        ),
+        ProgramMessage::InheritanceRequest(5),
+        ProgramMessage::Inheritance(5, Some(Box::new(inheritance))),
+    ];
+    holders.chain(programs.map(|it| Message::Session(SessionMessage::Program(it)))).collect()
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use coterie_common::history::Claims;
 use coterie_common::state::election::check_name;
-use coterie_common::{KnownLeaders, MemberId, RejectReason, Rejection};
+use coterie_common::{KnownLeaders, MemberId, Program, RejectReason, Rejection};
 use coterie_peer::core::{CampaignState, LossReason};
 use coterie_peer::tokio_shell::CampaignHandle;
 use futures_core::Stream;
@@ -98,6 +98,16 @@ impl Election {
         let leaders = self.member.elections().leaders();
         leaders.has_changed().ok()?;
         leader_of(&leaders.borrow(), &self.name)
+    }
+
+    /// Returns the name and the address of the program behind `leader`, which campaigns through the socket of its peer.
+    ///
+    /// It is `None` if that member leads by itself, or if the election has another leader by now.
+    pub fn program_of(&self, leader: Leader) -> Option<Program> {
+        let leaders = self.member.elections().leaders();
+        let leaders = leaders.borrow();
+        leader_of(&leaders, &self.name).filter(|it| it.token == leader.token)?;
+        leaders.announced.programs.get(&self.name).cloned()
     }
 
     /// Returns a stream that yields the current leader and then each change.

@@ -34,7 +34,9 @@ pub use coterie_common::state::service::{
     check_service_name,
 };
 pub use coterie_common::wire::message::ClusterId;
-pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Member, MemberId, RunId, Tags, View, Wire};
+pub use coterie_common::{
+    Address, Certainty, Epoch, Incarnation, Member, MemberId, Program, RunId, Tags, View, Wire,
+};
 pub use coterie_peer::core::{LossReason, MissCause, Missed};
 pub use coterie_peer::tokio_shell::ChangeSource;
 pub use deaths::{DeathEvent, Deaths};

@@ -324,8 +324,11 @@ async fn campaigns_and_elections_are_limited() {
     let campaign = |number: usize| {
         win(members[number / CAMPAIGNS_PER_MEMBER_MAX].election(format!("e{number}")).campaign())
     };
-    let mut leaderships = join_all((0..ELECTIONS_MAX).map(campaign)).await;
-    for (member, name, cause) in [(&members[0], "e0", "32 campaigns"), (&extra, "new", "256 elections")] {
+    let mut leaderships = Vec::new();
+    for first in (0..ELECTIONS_MAX).step_by(256) {
+        leaderships.extend(join_all((first..first + 256).map(campaign)).await);
+    }
+    for (member, name, cause) in [(&members[0], "e0", "2048 campaigns"), (&extra, "new", "4096 elections")] {
         let error = with_deadline("the rejection", member.election(name).campaign()).await.unwrap_err();
         assert!(matches!(&error, Error::Limit(text) if text.contains(cause)), "{error:?}");
     }

@@ -219,7 +219,7 @@ async fn errors_name_their_cause() {
     }
     candidacies.extend(join_all((1..CANDIDACIES_PER_MEMBER_MAX).map(|_| candidate(&member, 4))).await);
     let error = member.shard_group(JOBS, 4).join().await.unwrap_err();
-    assert!(matches!(&error, Error::Limit(detail) if detail.contains("32 candidacies")), "{error:?}");
+    assert!(matches!(&error, Error::Limit(detail) if detail.contains("256 candidacies")), "{error:?}");
 
     let watch = |number: usize| member.shard_group(format!("g{number}"), 1).watch();
     let mut watches = with_deadline("the watches", join_all((0..WATCHED_TOPICS_MAX).map(watch))).await;

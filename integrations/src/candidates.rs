@@ -28,6 +28,27 @@ pub enum CandidateTarget {
     },
 }
 
+/// A client's request for a candidate.
+#[derive(Clone, Debug)]
+pub struct CandidateRequest {
+    /// What it competes for.
+    pub target: CandidateTarget,
+    /// Its times.
+    pub times: CandidateTimes,
+    /// The program's name, if it has stated one.
+    pub name: Option<String>,
+    /// The program's address as `HOST:PORT`, or as `:PORT` on the peer's host.
+    pub address: Option<String>,
+    /// The process that has connected, if the kernel has named it.
+    pub sender: Option<Arc<Process>>,
+    /// Whether the client has declared that its work ends with that process. No successor then waits beyond the exit.
+    pub ends_with_sender: bool,
+    /// The ID that the candidate had at this peer's predecessor, if it resumes.
+    pub former_id: Option<String>,
+    /// The work that the client still does under that ID.
+    pub running: Vec<Holding>,
+}
+
 /// The times of one candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CandidateTimes {
@@ -137,6 +158,8 @@ pub enum CandidateEvent {
 pub enum CandidateError {
     /// The candidate has ended, or has never existed.
     Unknown,
+    /// The name, the address or the ID in the request is invalid.
+    Invalid(String),
     /// The request contradicts the state of the candidate or the cluster.
     Conflict(String),
     /// The scope of the peer's token does not allow the election or the shard group.
@@ -148,13 +171,9 @@ pub enum CandidateError {
 /// The candidates that a peer runs for its HTTP clients. No method may wait for a thread of low priority.
 pub trait CandidateApi: fmt::Debug + Send + Sync {
     /// Starts a candidate, which ends if its client is silent for its TTL or if the receiver is dropped.
-    ///
-    /// If the client has declared that its work ends with `process`, no successor waits beyond that exit.
     fn start(
         &self,
-        target: CandidateTarget,
-        times: CandidateTimes,
-        process: Option<Arc<Process>>,
+        request: CandidateRequest,
     ) -> NodeFuture<Result<mpsc::Receiver<CandidateEvent>, CandidateError>>;
 
     /// Returns for how long the client may act on all that the candidate holds. Unless `sender` is the declared

@@ -31,6 +31,7 @@ mod node_future;
 #[cfg(any(feature = "consul", feature = "dns"))]
 mod node_names;
 mod options;
+mod program;
 mod registrations;
 mod runtime;
 mod security;
@@ -44,7 +45,8 @@ mod versions;
 use coterie_test_support as _;
 
 pub use candidates::{
-    CandidateApi, CandidateError, CandidateEvent, CandidateTarget, CandidateTimes, Holding, StoppedWork,
+    CandidateApi, CandidateError, CandidateEvent, CandidateRequest, CandidateTarget, CandidateTimes, Holding,
+    StoppedWork,
 };
 pub use confirmed::query_confirmation_times;
 pub use consul::open_services_directory;

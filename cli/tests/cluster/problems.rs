@@ -278,7 +278,8 @@ fn seeds_list_the_candidates_that_wait() {
     let mut cluster = form(1, 1, "", &["--campaign=cron"]);
     cluster.wait_for_all("LEADING", &[1]);
     let second = cluster.add_peer();
-    let expected = json!({"cron": {"count": 1, "waiting": [cluster.address(second).to_string()]}});
+    let address = cluster.address(second).to_string();
+    let expected = json!({"cron": {"count": 1, "waiting": [address], "candidates": [{"address": address}]}});
     wait_until("the queue", || json(http_address(&cluster, 0), "/v1/seeds")["candidates"] == expected);
 }
 

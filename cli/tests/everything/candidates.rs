@@ -31,6 +31,15 @@ pub(super) fn campaign(fixture: &mut Fixture, name: &str) {
     assert_eq!(leader.withdraw(), 204);
 }
 
+pub(super) fn waiting(fixture: &mut Fixture, name: &str) {
+    let (leader, _) = lead(fixture, ELECTION);
+    let header = format!("\r\nAuthorization: Bearer {HTTP_TOKEN}");
+    let next = Candidate::start_with(fixture.http(WEB), &format!("{ELECTION}&program=next"), &header);
+    let expected = json!({"count": 1, "candidates": [{"program": {"name": "next"}}]});
+    fixture.wait_for_json(&name.replace("{name}", "visits"), &expected);
+    assert_eq!([next.withdraw(), leader.withdraw()], [204; 2]);
+}
+
 pub(super) fn own_shards(fixture: &mut Fixture, name: &str) {
     let (owner, line) = lead(fixture, "/v1/shard-groups/visits/candidates?shards=1&ttl=60s");
     assert_needs_token(fixture, name, &owner);

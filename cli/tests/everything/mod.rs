@@ -77,6 +77,7 @@ const CASES: &[Case] = &[
     ("GET /v1/prometheus/targets", routes::targets),
     ("GET /v1/elections", routes::elections),
     ("GET /v1/elections/{name}", routes::election),
+    ("GET /v1/elections/{name}/waiting", candidates::waiting),
     ("GET /v1/shard-groups", shards::groups),
     ("GET /v1/shard-groups/{name}", shards::group),
     ("GET /v1/shard-groups/{name}/owners", shards::owners),

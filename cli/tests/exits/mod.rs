@@ -1,6 +1,7 @@
 //! Proved exits, with real processes. Those of `coterie lead` are in `elections::lead`, and those of HTTP clients in
 //! `with_python`.
 
+mod inheritance;
 #[cfg(all(feature = "dns", feature = "consul"))]
 mod saved_view;
 mod socket;

@@ -12,7 +12,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::common::backup::{lose_seeds, restore, save};
-use crate::common::http::{get, http_address, json};
+use crate::common::http::{get, http_address, http_request, json, login};
 use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, command, varied_text, wait_until};
 use crate::registrations::register;
 
@@ -60,6 +60,10 @@ fn ports(cluster: &TestCluster, service: &str) -> Vec<u16> {
     let mut response = [0; 4_096];
     let length = socket.recv(&mut response).unwrap();
     service_ports(&response[..length]).unwrap_or_default()
+}
+
+fn etag_of(head: &str) -> &str {
+    head.lines().find_map(|line| line.strip_prefix("etag: ")).unwrap().trim_matches('"')
 }
 
 fn start_reader(cluster: &mut TestCluster, event: &str) {
@@ -126,6 +130,12 @@ fn peer_that_restarts_without_seeds_serves_its_saved_data_and_is_not_ready() {
     wait_until("the saved data", || ports(&cluster, "db") == [5432]);
     let at = http_address(&cluster, READER);
     assert_eq!(json(at, "/v1/members").as_array().unwrap().len(), 2);
+    // This ETag stands for a list that the predecessor has served after its last save.
+    let header = format!("If-None-Match: \"{}\"{}", etag_of(&get(at, "/v1/services/other").1), login(at));
+    for (query, status) in [("?wait=10ms", 304), ("", 200)] {
+        let request = format!("GET /v1/services/db{query} HTTP/1.1\r\n{header}");
+        assert_eq!(http_request(at, &request, "").0, status, "only a watcher keeps its list");
+    }
     for path in ["/ready", "/v1/elections/cron", "/v1/shard-groups"] {
         assert_eq!(get(at, path).0, 503, "{path}");
     }

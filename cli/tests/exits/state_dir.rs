@@ -2,9 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
-use coterie_common::base::clock::time_including_suspend;
 use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::exit_report::report_exit;
 use coterie_common::wire::message::{ExitReport, ExitStatement, Witness};
@@ -12,16 +10,15 @@ use coterie_local_cluster::directory::seed_list_path;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 use super::{add_peer, assert_lease_holds, assert_no_proof, explain, form, set_options};
-use crate::common::candidate::Candidate;
 use crate::common::http::{get, http_address, http_request};
 use crate::common::{ClusterLogs, TestCluster, run, wait_until};
 
-fn option(directory: &Path) -> String {
+pub(super) fn option(directory: &Path) -> String {
     format!("--state-dir={}", directory.display())
 }
 
 /// Waits until the peer has stored the statement of its last admission, and returns it.
-fn wait_for_statement(cluster: &TestCluster, peer: usize, directory: &Path) -> ExitStatement {
+pub(super) fn wait_for_statement(cluster: &TestCluster, peer: usize, directory: &Path) -> ExitStatement {
     let log = cluster.whole_log(peer);
     let joined = log.iter().rfind(|it| it.event == "JOINED").unwrap();
     let member = format!(" {} {} ", cluster.address(peer), joined.get("incarnation"));
@@ -35,12 +32,12 @@ fn wait_for_statement(cluster: &TestCluster, peer: usize, directory: &Path) -> E
     statement.unwrap()
 }
 
-fn crash(cluster: &mut TestCluster, peer: usize, directory: &Path) {
+pub(super) fn crash(cluster: &mut TestCluster, peer: usize, directory: &Path) {
     wait_for_statement(cluster, peer, directory);
     cluster.kill(peer);
 }
 
-fn restart(cluster: &mut TestCluster, peer: usize, event: &str) {
+pub(super) fn restart(cluster: &mut TestCluster, peer: usize, event: &str) {
     let mark = cluster.mark();
     cluster.start(peer);
     cluster.wait_for(event, mark, &[peer], |_, it| it.event == event);
@@ -133,34 +130,6 @@ fn foreign_lock_file_is_not_overwritten() {
     let output = run(&["peer", "127.0.0.1:1", "--seeds", "127.0.0.1:2", &option(files.path())]);
     assert!(String::from_utf8(output.stderr).unwrap().contains("will not overwrite peer.lock"));
     assert_eq!(fs::read_to_string(files.path().join("peer.lock")).unwrap(), "notes");
-}
-
-#[test]
-fn successors_wait_for_a_working_client_and_not_for_an_idle_one() {
-    let (mut cluster, files) = (form(false), tempfile::tempdir().unwrap());
-    let peer = add_peer(&mut cluster, &[&option(files.path()), "--http=0"]);
-    let campaign = |cluster: &TestCluster, ttl: &str| {
-        Candidate::start(http_address(cluster, peer), &format!("/v1/elections/jobs/candidates?ttl={ttl}"))
-    };
-    let leader = campaign(&cluster, "4s");
-    leader.expect("leading");
-    let _waiting = campaign(&cluster, "60s");
-    let killed_at = time_including_suspend();
-    crash(&mut cluster, peer, files.path());
-    // The first successor crashes too, so the second must learn the time from the directory.
-    restart(&mut cluster, peer, "LISTENING");
-    cluster.kill(peer);
-    restart(&mut cluster, peer, "ACTIVE");
-    assert!(time_including_suspend() >= killed_at + Duration::from_secs(4));
-
-    let leader = campaign(&cluster, "60s");
-    leader.expect("leading");
-    let wait = || fs::read_to_string(files.path().join("peer.lock")).unwrap();
-    assert!(wait().contains("\nexit 60000 "), "{}", wait());
-    assert_eq!(leader.withdraw(), 204);
-    wait_until("the end of the work", || wait().contains("\nexit 0 "));
-    crash(&mut cluster, peer, files.path());
-    restart(&mut cluster, peer, "ACTIVE");
 }
 
 /// After a rollback, 0.5.0 keeps the mark of an earlier command, and names the file without a prefix.

@@ -297,7 +297,7 @@ fn documented_http_requests_succeed() {
     let requests: Vec<&str> = requests.into_iter().filter(|line| !line.contains("/candidates")).collect();
     let is_request = |line: &&&str| line.starts_with("GET ") || line.starts_with("POST ");
     let mut requests: Vec<&str> = requests.iter().filter(is_request).copied().collect();
-    assert_eq!(requests.len(), 34);
+    assert_eq!(requests.len(), 35);
     // The peer exits after this request, so it goes last.
     requests.sort_by_key(|request| *request == "POST /v1/leave");
     let streams = ["GET /v1/events", "GET /v1/messages"];

@@ -56,7 +56,8 @@ fn released_output_of_services_and_elections_is_produced() {
     let mut cluster = TestCluster::prepare(1, 1, &["--http=0"], &peer);
     cluster.start_all();
     cluster.wait_for_all("SERVICES", &[0]);
-    cluster.wait_for_all("ELECTED", &[0]);
+    // In a new cluster, the seeds can name a candidate once before its lease arrives.
+    cluster.wait_for_all("LEADING", &[1]);
     let (ip, peer) = (cluster.ip, cluster.address(1));
     let expected = format!("member false one 80 true\ninstance {ip}:80 {ip} 80 {peer} true true one\n");
     wait_until("the template", || {

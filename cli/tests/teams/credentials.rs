@@ -110,6 +110,7 @@ const PUBLIC_ROUTES: &str = "GET /health, GET /ready, GET /metrics";
 
 const READ_ROUTES: &str = "GET /v1/view, GET /v1/members, GET /v1/members/{address}, GET /v1/events, GET /v1/services, \
     GET /v1/services/{name}, GET /v1/prometheus/targets, GET /v1/elections, GET /v1/elections/{name}, \
+    GET /v1/elections/{name}/waiting, \
     GET /v1/shard-groups, GET /v1/shard-groups/{name}, GET /v1/shard-groups/{name}/owners, GET /v1/deaths, \
     GET /v1/deaths/{incarnation}, GET /v1/ended, GET /v1/epochs, GET /v1/history, GET /v1/seeds, GET /v1/versions, \
     GET /v1/overlay, GET /v1/agreement, GET /v1/orders, GET /v1/messages, GET /v1/registrations, \

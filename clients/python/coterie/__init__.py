@@ -19,7 +19,7 @@ from ._catalog import Catalog, Endpoint, Health, ServiceInstance
 from ._errors import DeadlineError, ForkedError, LeftError, RejectedError, UnsupportedError
 from ._options import read_seeds
 from ._shards import Assignment, ShardOwners, Shards
-from ._values import Leader, MemberId, Message, Missed, ShardEvent, ShardOwner
+from ._values import Leader, MemberId, Message, Missed, Program, ShardEvent, ShardOwner
 from ._view import Change, View
 
 __all__ = [
@@ -41,6 +41,7 @@ __all__ = [
     "Messages",
     "Missed",
     "OwnerChanges",
+    "Program",
     "RejectedError",
     "ServiceInstance",
     "Shard",

@@ -11,7 +11,7 @@ from ._catalog import Catalog, Health, ServiceInstance
 from ._errors import DeadlineError
 from ._options import Options, check_tags, check_text
 from ._shards import ShardOwners, Shards
-from ._values import Leader, MemberId, Message, Missed
+from ._values import Leader, MemberId, Message, Missed, Program
 from ._view import Change, View, view_of
 from ._waiting import Call, T
 from ._work import HeldWork, failure_of
@@ -166,6 +166,11 @@ class Election:
     def leader(self) -> Leader | None:
         """Returns the leader that this member last learned of. To decide whether to act, use `Leadership.is_leader`."""
         return leader_of(self._native.leader())
+
+    def program_of(self, leader: Leader) -> Program | None:
+        """Returns the program behind `leader`, or None if that member leads by itself or no longer leads."""
+        program = self._native.program_of(leader.token)
+        return None if program is None else Program(*program)
 
     def _campaign(self, timeout: float | None) -> Call[_native.Leadership]:
         def cause() -> str:

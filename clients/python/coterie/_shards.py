@@ -7,7 +7,7 @@ from types import MappingProxyType
 
 from . import _native
 from ._options import check_tags
-from ._values import MemberId, ShardOwner, native_id
+from ._values import MemberId, Program, ShardOwner, native_id
 from ._view import View
 
 
@@ -112,6 +112,11 @@ class ShardOwners:
         """Returns the owner of `shard`, or None if it has none or there is no such shard."""
         owner = None if self._source is None else self._source.shard_owner(shard)
         return None if owner is None else ShardOwner(MemberId(*owner[0]), owner[1], owner[2])
+
+    def program_of(self, shard: int) -> Program | None:
+        """Returns the program that owns `shard`, or None if it has no owner or a member owns it by itself."""
+        program = None if self._source is None else self._source.program_of(shard)
+        return None if program is None else Program(*program)
 
     def shards_of(self, member: MemberId) -> list[int]:
         """Returns the shards that `member` owns, in ascending order."""

@@ -39,6 +39,15 @@ class Leader:
 
 
 @dataclass(frozen=True)
+class Program:
+    """A program that leads or owns shards through the socket of its peer."""
+
+    name: str
+    address: str | None
+    """Where the program accepts requests, as `HOST:PORT`, if it has declared that."""
+
+
+@dataclass(frozen=True)
 class Message(Generic[Content]):
     """A broadcast of another member."""
 

@@ -16,6 +16,10 @@ fn export_leader(leader: coterie::Leader) -> (Id, u64) {
     (export_id(leader.id), leader.token)
 }
 
+pub(crate) fn export_program(program: coterie::Program) -> (String, Option<String>) {
+    (program.name, program.address)
+}
+
 #[pyclass(frozen, module = "coterie._native")]
 pub(crate) struct Election(Owned<coterie::Election>);
 
@@ -36,6 +40,12 @@ impl Election {
 
     fn leader(&self) -> PyResult<Option<(Id, u64)>> {
         Ok(self.0.get()?.leader().map(export_leader))
+    }
+
+    fn program_of(&self, token: u64) -> PyResult<Option<(String, Option<String>)>> {
+        let election = self.0.get()?;
+        let leader = election.leader().filter(|it| it.token == token);
+        Ok(leader.and_then(|it| election.program_of(it)).map(export_program))
     }
 
     /// Each item is a tuple with the leader or `None`, because a plain `None` ends the stream.

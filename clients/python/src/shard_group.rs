@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, unfold};
 use pyo3::prelude::*;
 
+use crate::election::export_program;
 use crate::errors::raise;
 use crate::fork::Owned;
 use crate::operation::Operation;
@@ -170,6 +171,10 @@ impl ShardOwners {
     fn shard_owner(&self, shard: i64) -> Option<(Id, u64, bool)> {
         let owner = self.0.shard_owner(shard.try_into().ok()?)?;
         Some((export_id(owner.id), owner.token, owner.is_releasing))
+    }
+
+    fn program_of(&self, shard: i64) -> Option<(String, Option<String>)> {
+        self.0.program_of(shard.try_into().ok()?).cloned().map(export_program)
     }
 
     fn shards_of(&self, member: Id) -> Vec<u32> {

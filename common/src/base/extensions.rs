@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::binary::{MalformedError, from_bytes, to_bytes};
 
 /// Encoded values by tag. Each type numbers its own tags, and never reuses one. The empty list takes one byte.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Extensions(BTreeMap<u8, Vec<u8>>);
 

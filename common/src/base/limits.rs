@@ -25,6 +25,10 @@ pub const VIA_BYTES_MAX: usize = 259;
 /// The maximum number of members in a JSON client's peer list. A larger cluster is sampled at random.
 pub const JSON_PEER_LIST_MAX: usize = 5_000;
 
+/// Reported failures of some work are in a row if less than this time lies between them. A member then hands the work over,
+/// and the seeds list it. The time exceeds the usual network timeouts, of which Linux's 127 s for a TCP connection is the longest.
+pub const FAILURE_WINDOW: Duration = Duration::from_secs(300);
+
 /// The maximum size of one member's tags, in bytes. Every member stores the tags of all members.
 pub const TAG_BYTES_MAX: usize = 16 << 10;
 
@@ -441,10 +445,37 @@ pub const SHARDS_MAX: u32 = 65_536;
 pub const ELECTION_NAME_BYTES_MAX: usize = 63;
 
 /// The maximum number of campaigns that one member runs at a time. Each update lists all of them.
-pub const CAMPAIGNS_PER_MEMBER_MAX: usize = 32;
+pub const CAMPAIGNS_PER_MEMBER_MAX: usize = 64 * CANDIDATES_PER_PROGRAM_MAX;
 
-/// The maximum number of elections with a candidate. Every member receives all leaders whenever one changes.
-pub const ELECTIONS_MAX: usize = 256;
+/// The maximum number of one program's candidates in elections, and of those in shard groups.
+pub const CANDIDATES_PER_PROGRAM_MAX: usize = 32;
+
+/// The number of campaigns that every member may have, and that of candidacies. Below cluster version 9, it may have no more.
+pub const GUARANTEED_CANDIDATES: usize = 32;
+
+/// The number of campaigns in all elections, above which no member gets more than [`GUARANTEED_CANDIDATES`].
+pub const ALL_CAMPAIGNS_MAX: usize = 65_536;
+
+/// The maximum number of elections with a candidate. A new session receives all leaders in one message.
+pub const ELECTIONS_MAX: usize = 4_096;
+
+/// The same limit below cluster version 9, where every member receives all leaders whenever one changes.
+pub const EIGHTH_ELECTIONS_MAX: usize = 256;
+
+/// The maximum number of peers in a row that inherit the same work within a lease of each other. Each of them keeps unclaimed
+/// work for a whole renewal, so a crash loop would otherwise block that work for good.
+pub const INHERITANCES_IN_A_ROW_MAX: u32 = 8;
+
+/// The maximum size of a program's name, address and optional fields, in bytes.
+pub const PROGRAM_BYTES_MAX: usize = 384;
+
+const _: () = assert!(ELECTIONS_MAX * (ELECTION_NAME_BYTES_MAX + 64 + PROGRAM_BYTES_MAX) < FRAME_BYTES_MAX);
+
+/// The maximum number of waiting candidates that a seed lists for one election, and for each when it lists all.
+pub const LISTED_WAITING_MAX: (usize, usize) = (1_024, 8);
+
+/// The maximum size of the programs in one list of candidates, in bytes. Further candidates are listed without theirs.
+pub const LISTED_PROGRAM_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of shards in one shard group. A new subscriber receives all their owners in one message.
 pub const GROUP_SHARDS_MAX: u32 = 16_384;
@@ -456,7 +487,7 @@ pub const ALL_GROUP_SHARDS_MAX: u32 = 131_072;
 pub const SHARD_GROUPS_MAX: usize = 256;
 
 /// The maximum number of one member's candidacies in shard groups. Each update lists all of them.
-pub const CANDIDACIES_PER_MEMBER_MAX: usize = 32;
+pub const CANDIDACIES_PER_MEMBER_MAX: usize = 256;
 
 /// The maximum number of candidacies in all shard groups together. An operator receives all of them in one message.
 pub const ALL_CANDIDACIES_MAX: usize = 32_768;
@@ -468,7 +499,7 @@ pub const RELEASES_PER_UPDATE_MAX: usize = 1_024;
 pub const DECLINED_SHARDS_MAX: usize = GROUP_SHARDS_MAX as usize;
 
 /// The maximum number of topics to which one session subscribes.
-pub const SUBSCRIPTIONS_MAX: usize = 256;
+pub const SUBSCRIPTIONS_MAX: usize = 224 + CANDIDACIES_PER_MEMBER_MAX;
 
 /// The maximum number of whole topics that a seed sends on one session per second. Further subscriptions wait.
 pub const WHOLE_TOPICS_PER_SECOND: u32 = 64;

@@ -32,15 +32,15 @@ pub fn report<T: Send + 'static>(
     handle
 }
 
-/// Waits for a node's task to end. If `shutdown` completes first, calls `stop` and then waits.
-pub async fn until_stopped(
+/// Waits for a node's task to end. If `shutdown` completes first, calls `stop` with its result and then waits.
+pub async fn until_stopped<T>(
     mut running: JoinHandle<Result<(), Failure>>,
-    shutdown: impl Future<Output = ()>,
-    stop: impl AsyncFnOnce(),
+    shutdown: impl Future<Output = T>,
+    stop: impl AsyncFnOnce(T),
 ) -> Result<(), Failure> {
     tokio::select! {
         ended = &mut running => return ended.map_err(Failure::running)?,
-        () = shutdown => stop().await,
+        cause = shutdown => stop(cause).await,
     }
     running.await.map_err(Failure::running)?
 }

@@ -2,7 +2,9 @@
 //! client follows that state.
 
 pub mod election;
+mod name;
 pub mod pinned;
+pub mod program;
 pub mod record;
 pub mod rejection;
 pub mod rejoin;

@@ -18,8 +18,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::base::limits::PAUSE_TOLERANCE_MAX;
-use crate::state::shard_group::{self, Candidacy, FailingCandidacies, ShardChanges, ShardTable};
-use crate::{Epoch, InstanceChanges, MemberId, RejectReason, Rejection, ServiceInstance, check_instances};
+use crate::state::shard_group::{self, Candidacy, CandidateId, FailingCandidacies, ShardChanges, ShardTable};
+use crate::{
+    Epoch, InstanceChanges, MemberId, Program, RejectReason, Rejection, ServiceInstance, check_instances,
+};
 
 /// A kind of record. A member has at most one record of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -176,6 +178,20 @@ pub struct TopicUpdate {
 pub enum TopicChanges {
     /// The shards of a group whose owners have changed.
     ShardGroup(ShardChanges),
+
+    // ---- version 9 ----
+    /// The same, with the programs of those owners.
+    ShardGroupWithPrograms(ShardChanges, Vec<(CandidateId, Program)>),
+}
+
+impl TopicChanges {
+    /// Returns the changed shards, and the programs of their owners.
+    pub fn shards(&self) -> (&ShardChanges, &[(CandidateId, Program)]) {
+        match self {
+            TopicChanges::ShardGroup(changes) => (changes, &[]),
+            TopicChanges::ShardGroupWithPrograms(changes, programs) => (changes, programs),
+        }
+    }
 }
 
 /// A subscriber's copy of a topic.
@@ -200,16 +216,19 @@ impl TopicState {
     /// Returns `false` and changes nothing if the push does not continue `state`. That happens to a push that was sent
     /// before the client unsubscribed and subscribed again.
     pub fn apply(state: &mut Option<Arc<TopicState>>, update: &TopicUpdate) -> bool {
-        let TopicChanges::ShardGroup(changes) = &update.changes;
+        let (changes, programs) = update.changes.shards();
         match (update.previous, state) {
             (None, state) => {
-                let content = TopicContent::ShardGroup(ShardTable::new(changes));
+                let mut table = ShardTable::new(changes);
+                table.update_programs(programs);
+                let content = TopicContent::ShardGroup(table);
                 *state = Some(Arc::new(TopicState { epoch: update.epoch, content }));
             }
             (Some(previous), Some(state)) if state.epoch == previous => {
                 let TopicState { epoch, content: TopicContent::ShardGroup(table) } = Arc::make_mut(state);
                 *epoch = update.epoch;
                 table.apply(changes);
+                table.update_programs(programs);
             }
             (Some(_), _) => return false,
         }

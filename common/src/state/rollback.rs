@@ -9,7 +9,7 @@
 //! A seed that only lags gives neither proof.
 
 use crate::state::record::{TopicContent, TopicState};
-use crate::{Epoch, Leaders, View};
+use crate::{Epoch, Leaders, MemberId, View};
 
 /// A part of the replicated state, as it was after the log entry at its epoch.
 pub trait Replicated: PartialEq {
@@ -42,6 +42,11 @@ impl Replicated for View {
     }
 }
 
+/// Returns whether the work that `holder` had at `epoch` can belong to `later`. An heir keeps the token of its predecessor.
+fn is_same_or_heir(holder: MemberId, epoch: Epoch, later: MemberId) -> bool {
+    later == holder || later.address == holder.address && later.incarnation.0 > epoch.0
+}
+
 impl Replicated for Leaders {
     fn epoch(&self) -> Epoch {
         self.epoch
@@ -51,7 +56,10 @@ impl Replicated for Leaders {
     /// campaigns, so its next token is a later index.
     fn can_precede(&self, later: &Self) -> bool {
         later.elections.iter().all(|(name, new)| match self.elections.get(name) {
-            Some(old) => new.token > old.token || (new.member, new.token) == (old.member, old.token),
+            Some(old) => {
+                new.token > old.token
+                    || new.token == old.token && is_same_or_heir(old.member, self.epoch, new.member)
+            }
             None => new.token > self.epoch.0,
         })
     }
@@ -67,7 +75,10 @@ impl Replicated for TopicState {
         let (TopicContent::ShardGroup(table), TopicContent::ShardGroup(later)) =
             (&self.content, &later.content);
         later.owners().filter(|(_, new)| new.token <= self.epoch.0).all(|(shard, new)| {
-            table.owner(shard).is_some_and(|old| (old.candidate, old.token) == (new.candidate, new.token))
+            table.owner(shard).is_some_and(|old| {
+                (old.candidate.number, old.token) == (new.candidate.number, new.token)
+                    && is_same_or_heir(old.candidate.member, self.epoch, new.candidate.member)
+            })
         })
     }
 }

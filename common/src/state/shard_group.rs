@@ -2,6 +2,7 @@
 //!
 //! A member lists its [`Candidacy`]s in a record, and learns the owners from the group's topic. See [`crate::state::record`].
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use crate::base::limits::{
     RELEASE_WARNING_AFTER, RELEASES_PER_UPDATE_MAX,
 };
 use crate::state::election::check_name;
-use crate::{Epoch, MemberId, RejectReason, Rejection};
+use crate::{Epoch, MemberId, Program, RejectReason, Rejection};
 
 /// A member's offer to own shards of a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -141,12 +142,13 @@ pub struct Owner {
 
 /// The owner of each shard of a group. A group that does not exist has no shards.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ShardTable(Vec<Option<Owner>>);
+pub struct ShardTable(Vec<Option<Owner>>, BTreeMap<CandidateId, Program>);
 
 impl ShardTable {
     /// Creates a table from the changes since the group was created.
     pub fn new(changes: &ShardChanges) -> Self {
-        let mut table = ShardTable(vec![None; changes.shards.min(GROUP_SHARDS_MAX) as usize]);
+        let mut table =
+            ShardTable(vec![None; changes.shards.min(GROUP_SHARDS_MAX) as usize], BTreeMap::new());
         table.apply(changes);
         table
     }
@@ -163,6 +165,20 @@ impl ShardTable {
                 *slot = owner;
             }
         }
+    }
+
+    /// Adds the `programs` of new owners, and forgets those of former ones.
+    pub fn update_programs(&mut self, programs: &[(CandidateId, Program)]) {
+        self.1.extend(programs.iter().cloned());
+        if !self.1.is_empty() {
+            let owners: BTreeSet<CandidateId> = self.owners().map(|(_, owner)| owner.candidate).collect();
+            self.1.retain(|id, _| owners.contains(id));
+        }
+    }
+
+    /// Returns the program of an owner, unless that is a member itself.
+    pub fn program(&self, owner: CandidateId) -> Option<&Program> {
+        self.1.get(&owner)
     }
 
     /// Returns the number of shards.
@@ -194,6 +210,9 @@ pub struct GroupSummary {
     pub unowned: u32,
     /// The candidates, ordered by their IDs. The list is empty if the last one has failed.
     pub candidates: Vec<CandidateSummary>,
+    /// The program of each candidate that has one. The encoding of this type is released, so a separate message carries them.
+    #[serde(skip)]
+    pub programs: BTreeMap<CandidateId, Program>,
 }
 
 impl GroupSummary {

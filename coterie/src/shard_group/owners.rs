@@ -5,7 +5,7 @@ use std::sync::Arc;
 use coterie_common::state::record::TopicState;
 use coterie_common::state::rendezvous::Shards;
 use coterie_common::state::shard_group::ShardTable;
-use coterie_common::{Epoch, MemberId};
+use coterie_common::{Epoch, MemberId, Program};
 use coterie_peer::tokio_shell::TopicWatch;
 
 use super::to_error;
@@ -56,6 +56,14 @@ impl ShardOwners {
             token: owner.token,
             is_releasing: owner.is_release_requested,
         })
+    }
+
+    /// Returns the name and the address of the program that owns `shard` through the socket of its peer.
+    ///
+    /// It is `None` if the shard has no owner, or if a member owns it by itself.
+    pub fn program_of(&self, shard: u32) -> Option<&Program> {
+        let table = self.table().filter(|table| table.count() == self.hash.count())?;
+        table.program(table.owner(shard)?.candidate)
     }
 
     /// Returns the shards that `member` owns, in ascending order.

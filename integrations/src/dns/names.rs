@@ -113,7 +113,9 @@ impl LeaderNames {
         if !Arc::ptr_eq(&self.indexed, &leaders) {
             self.index.0.clear();
             for (name, leader) in &leaders.elections {
-                self.index.0.insert(key(name), vec![leader.member.address.socket()]);
+                // A record cannot hold a host name.
+                let declared = leaders.programs.get(name).and_then(|it| it.address.as_ref()?.parse().ok());
+                self.index.0.insert(key(name), vec![declared.unwrap_or(leader.member.address.socket())]);
             }
             self.indexed = leaders;
         }

@@ -11,6 +11,8 @@ use coterie_common::{Certainty, MemberId};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::program::ProgramJson;
+
 /// The maximum number of shards that a sentence names.
 const NAMED_SHARDS_MAX: usize = 12;
 
@@ -90,6 +92,9 @@ pub(super) struct HistoryEventJson {
     /// The member that has changed, that has the instance, that now leads, or that owns the shards.
     #[serde(skip_serializing_if = "Option::is_none")]
     member: Option<HistoryMemberJson>,
+    /// The program of that member that now leads, owns the shards or must release them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    program: Option<ProgramJson>,
     /// The leader before the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     former: Option<HistoryMemberJson>,
@@ -142,7 +147,7 @@ pub(super) struct HistoryEventJson {
 
 impl HistoryEventJson {
     pub(super) fn new(moment: Moment, event: HistoryEvent) -> Self {
-        let HistoryEvent { kind, cause, claim, actor } = event;
+        let HistoryEvent { kind, cause, claim, actor, program } = event;
         let death = match (&kind, cause) {
             (&EventKind::Member(member, MemberEvent::Died(..)), _)
             | (_, EventCause::Member(member, MemberEvent::Died(..))) => Some(member.incarnation.0),
@@ -163,7 +168,19 @@ impl HistoryEventJson {
             }
         };
         let actor = actor.map(|actor| describe_actor(*actor, cause.kind == "operator"));
-        Self { epoch: moment.epoch.0, at: moment.at.to_string(), cause, claim, actor, death, ..subject }
+        let text = subject.text + &program.as_ref().map_or_default(|it| format!(" (program {it})"));
+        let program = program.as_deref().map(ProgramJson::from);
+        Self {
+            epoch: moment.epoch.0,
+            at: moment.at.to_string(),
+            text,
+            cause,
+            claim,
+            actor,
+            program,
+            death,
+            ..subject
+        }
     }
 
     fn of(kind: impl Into<String>, text: String) -> Self {

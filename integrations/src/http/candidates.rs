@@ -1,6 +1,6 @@
 //! The routes with which a client campaigns in an election or owns shards, through a peer.
 
-use std::sync::Arc;
+#![expect(unused_qualifications, reason = "`utoipa::path` qualifies the type of the parameters")]
 
 use axum::Json;
 use axum::body::Body;
@@ -12,16 +12,16 @@ use axum::response::{IntoResponse, Response};
 use coterie_common::base::limits::{GROUP_SHARDS_MAX, HTTP_CANDIDATE_TTL_RANGE};
 use coterie_common::base::log_event::escape_controls;
 use coterie_common::net::options::parse_any_duration;
-use coterie_common::net::platform::Process;
 use coterie_common::state::election::check_name;
 use coterie_common::state::shard_group::check_group;
 use futures_util::stream::unfold;
 use humantime::format_duration;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use crate::candidates::{
-    CandidateApi, CandidateError, CandidateEvent, CandidateTarget, CandidateTimes, StoppedWork,
+    CandidateApi, CandidateError, CandidateEvent, CandidateRequest, CandidateTarget, CandidateTimes, Holding,
+    StoppedWork,
 };
 use crate::http::body::RequestBody;
 use crate::http::client::Client;
@@ -51,19 +51,30 @@ pub(crate) fn renewed_candidate(path: &str) -> Option<&str> {
     path.strip_circumfix("/v1/candidates/", "/renew")
 }
 
-#[derive(Debug, Deserialize)]
+/// The options of a new candidate.
+#[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ElectionCandidateQuery {
-    ttl: Option<String>,
-    ends_with_pid: Option<u32>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct GroupCandidateQuery {
+#[into_params(parameter_in = Query)]
+pub(crate) struct CandidateQuery {
+    #[param(ignore)]
     shards: Option<u32>,
+    /// The time without a renewal after which the candidate ends, from `200ms` to `60s`. Renewals then last that long.
+    /// Default: `10s`, with renewals of 4.5 s
+    #[param(pattern = "^([2-9][0-9]{2}ms|([1-9]|[1-5][0-9]|60)s)$")]
     ttl: Option<String>,
+    /// The client's own process ID. It declares that the work ends with this process, so that no successor waits after its
+    /// exit. It needs a direct connection to the peer's `--socket`
+    #[param(minimum = 1, maximum = 4_294_967_295_usize)]
     ends_with_pid: Option<u32>,
+    /// The program's name, which every lookup shows. Default: the name and the ID of the process at the socket, or else `client`
+    #[param(pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$")]
+    program: Option<String>,
+    /// Where the program accepts requests, as `HOST:PORT`. `:PORT` stands for that port at the peer's IP address
+    address: Option<String>,
+    /// The ID of a candidate whose stream has ended without a `lost` line. The body lists the work that still runs, and the
+    /// other options must be the same as before. The status is 404 if that work is lost
+    #[param(pattern = "^[0-9a-f]{32}$")]
+    resume: Option<String>,
 }
 
 /// The answer to a renewal.
@@ -106,6 +117,7 @@ impl From<CandidateError> for Problem {
             CandidateError::Unknown => Problem::not_found(
                 "this candidate has ended or is unknown; stop its work, and start a new candidate",
             ),
+            CandidateError::Invalid(detail) => Problem::bad_request(detail),
             CandidateError::Conflict(detail) => Problem(StatusCode::CONFLICT, detail),
             CandidateError::NotAllowed(detail) => Problem(StatusCode::FORBIDDEN, detail),
             CandidateError::Unavailable(detail) => Problem(StatusCode::SERVICE_UNAVAILABLE, detail),
@@ -122,19 +134,15 @@ impl From<CandidateError> for Problem {
     path = "/v1/elections/{name}/candidates",
     params(
         ("name" = inline(ElectionName), Path, description = "The name of the election, for example `scheduler`"),
-        ("ttl" = Option<String>, Query, pattern = "^([2-9][0-9]{2}ms|([1-9]|[1-5][0-9]|60)s)$",
-            description = "The time without a renewal after which the candidate ends, from `200ms` to `60s`. Renewals then last that long. \
-                Default: `10s`, with renewals of 4.5 s"),
-        ("ends_with_pid" = Option<u32>, Query, minimum = 1, maximum = 4_294_967_295_usize,
-            description = "The client's own process ID. It declares that the work ends with this process, so that no successor \
-                waits after its exit. It needs a direct connection to the peer's `--socket`")
+        CandidateQuery
     ),
+    request_body(content = Option<Vec<Holding>>, content_type = "application/json", description = "With `resume`, the work that still runs"),
     responses((status = 200, description = "One event per line", body = CandidateEvent, content_type = "application/x-ndjson"), Problem)
 )]
 pub(crate) async fn start_campaign(
     State(shared): State<HttpState>,
     path: Result<Path<String>, PathRejection>,
-    query: Result<Query<ElectionCandidateQuery>, QueryRejection>,
+    query: Result<Query<CandidateQuery>, QueryRejection>,
     client: Client,
     RequestBody(body): RequestBody,
 ) -> Result<Response, Problem> {
@@ -142,10 +150,10 @@ pub(crate) async fn start_campaign(
     let Path(name) = path?;
     check_name(&name).map_err(|error| Problem::bad_request(error.to_string()))?;
     let Query(query) = query?;
-    let times = parse_ttl(query.ttl.as_deref())?;
-    let process = client.declare(query.ends_with_pid)?;
-    check_empty(&body)?;
-    stream(candidates, CandidateTarget::Election(name), times, process).await
+    if query.shards.is_some() {
+        return Err(Problem::bad_request("an election has no `shards`; use /v1/shard-groups for those"));
+    }
+    stream(candidates, query.into_request(CandidateTarget::Election(name), client, &body)?).await
 }
 
 /// Own shards of a group
@@ -159,19 +167,15 @@ pub(crate) async fn start_campaign(
         ("name" = inline(ShardGroupName), Path, description = "The name of the group, for example `jobs`"),
         ("shards" = u32, Query, minimum = 1, maximum = 16_384,
             description = "The number of shards in the group. All its candidates must give the same number"),
-        ("ttl" = Option<String>, Query, pattern = "^([2-9][0-9]{2}ms|([1-9]|[1-5][0-9]|60)s)$",
-            description = "The time without a renewal after which the candidate ends, from `200ms` to `60s`. Renewals then last that long. \
-                Default: `10s`, with renewals of 4.5 s"),
-        ("ends_with_pid" = Option<u32>, Query, minimum = 1, maximum = 4_294_967_295_usize,
-            description = "The client's own process ID. It declares that the work ends with this process, so that no successor \
-                waits after its exit. It needs a direct connection to the peer's `--socket`")
+        CandidateQuery
     ),
+    request_body(content = Option<Vec<Holding>>, content_type = "application/json", description = "With `resume`, the work that still runs"),
     responses((status = 200, description = "One event per line", body = CandidateEvent, content_type = "application/x-ndjson"), Problem)
 )]
 pub(crate) async fn start_candidacy(
     State(shared): State<HttpState>,
     path: Result<Path<String>, PathRejection>,
-    query: Result<Query<GroupCandidateQuery>, QueryRejection>,
+    query: Result<Query<CandidateQuery>, QueryRejection>,
     client: Client,
     RequestBody(body): RequestBody,
 ) -> Result<Response, Problem> {
@@ -184,10 +188,7 @@ pub(crate) async fn start_candidacy(
         ))
     })?;
     check_group(&name, shards).map_err(|rejection| Problem::bad_request(rejection.detail))?;
-    let times = parse_ttl(query.ttl.as_deref())?;
-    let process = client.declare(query.ends_with_pid)?;
-    check_empty(&body)?;
-    stream(candidates, CandidateTarget::ShardGroup { name, shards }, times, process).await
+    stream(candidates, query.into_request(CandidateTarget::ShardGroup { name, shards }, client, &body)?).await
 }
 
 /// Renew a candidate
@@ -287,22 +288,37 @@ pub(super) fn parse_ttl(text: Option<&str>) -> Result<CandidateTimes, Problem> {
     )
 }
 
-/// Rejects a body, so that options in it are not silently ignored.
-fn check_empty(body: &[u8]) -> Result<(), Problem> {
-    match body.trim_ascii() {
-        b"" | b"{}" => Ok(()),
-        _ => Err(Problem::bad_request("this request takes no body; put options in the query, as in ?ttl=5s")),
+impl CandidateQuery {
+    fn into_request(
+        self,
+        target: CandidateTarget,
+        client: Client,
+        body: &[u8],
+    ) -> Result<CandidateRequest, Problem> {
+        let times = parse_ttl(self.ttl.as_deref())?;
+        let ends_with_sender = client.clone().declare(self.ends_with_pid)?.is_some();
+        let running = match body.trim_ascii() {
+            b"" | b"{}" => Vec::new(),
+            _ if self.resume.is_some() => serde_json::from_slice(body).map_err(|error| {
+                Problem::bad_request(format!(
+                    r#"{error}; send a JSON array such as [{{"token": 12, "shard": 3}}]"#
+                ))
+            })?,
+            // Options in a body must not be silently ignored.
+            _ => {
+                return Err(Problem::bad_request(
+                    "this request takes no body; put options in the query, as in ?ttl=5s",
+                ));
+            }
+        };
+        let (name, address, sender, former_id) = (self.program, self.address, client.process(), self.resume);
+        Ok(CandidateRequest { target, times, name, address, sender, ends_with_sender, former_id, running })
     }
 }
 
 /// Starts a candidate. The server drops the response when the connection closes, and that ends the candidate.
-async fn stream(
-    candidates: &dyn CandidateApi,
-    target: CandidateTarget,
-    times: CandidateTimes,
-    process: Option<Arc<Process>>,
-) -> Result<Response, Problem> {
-    let lines = unfold(candidates.start(target, times, process).await?, |mut events| async move {
+async fn stream(candidates: &dyn CandidateApi, request: CandidateRequest) -> Result<Response, Problem> {
+    let lines = unfold(candidates.start(request).await?, |mut events| async move {
         let mut batch = Vec::new();
         events.recv_many(&mut batch, LINES_PER_WRITE_MAX).await;
         let text: String = batch.iter().filter_map(line).collect();
@@ -319,7 +335,6 @@ pub(super) fn line(event: &impl Serialize) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::candidates::Holding;
 
     #[test]
     fn only_the_routes_of_candidates_match() {

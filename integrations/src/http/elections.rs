@@ -9,6 +9,7 @@ use axum::http::header::ETAG;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use coterie_common::state::election::check_name;
+use coterie_common::wire::message::Waiting;
 use coterie_common::{Campaign, Epoch, KnownLeaders, Leaders, View};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -18,6 +19,7 @@ use crate::cursor::Cursor;
 use crate::http::long_poll::{if_none_match, parse_wait};
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
+use crate::program::ProgramJson;
 
 /// The leaders of all elections.
 #[derive(Debug, Serialize, ToSchema)]
@@ -53,6 +55,7 @@ impl<'a> ElectionJson<'a> {
             incarnation: member.incarnation.0,
             token,
             name: view.get(member).and_then(|member| member.tags.get("name")).map(String::as_str),
+            program: leaders.programs.get(election).map(ProgramJson::from),
         });
         ElectionJson { election, leader }
     }
@@ -69,6 +72,38 @@ struct LeaderJson<'a> {
     token: u64,
     /// The member's `name` tag. Null if it has none, or if the member is not in this node's view yet.
     name: Option<&'a str>,
+    /// The program that leads. It is absent if the member itself does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    program: Option<ProgramJson>,
+}
+
+/// The candidates behind the leader of an election.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct WaitingJson {
+    /// Their number.
+    count: u64,
+    /// The first of them, in the order in which they would lead.
+    candidates: Vec<WaitingCandidateJson>,
+}
+
+/// A candidate that waits in an election.
+#[derive(Debug, Serialize, ToSchema)]
+struct WaitingCandidateJson {
+    /// The address of its member, as `IP:PORT`.
+    address: String,
+    /// The program that waits. It is absent if the member itself does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    program: Option<ProgramJson>,
+}
+
+impl From<&Waiting> for WaitingJson {
+    fn from(Waiting { count, first }: &Waiting) -> Self {
+        let candidates = first.iter().map(|(address, program)| WaitingCandidateJson {
+            address: address.to_string(),
+            program: program.as_ref().map(ProgramJson::from),
+        });
+        WaitingJson { count: *count, candidates: candidates.collect() }
+    }
 }
 
 /// The query of `/v1/elections`.
@@ -150,6 +185,28 @@ pub(crate) async fn election(
     respond(&shared, Scope::One(&name), token, wait.as_deref(), &headers).await
 }
 
+/// List the candidates that wait in an election
+///
+/// Returns the number of candidates behind the leader, and the first 1,024. A peer queries a seed for them.
+#[utoipa::path(
+    get,
+    path = "/v1/elections/{name}/waiting",
+    params(("name" = inline(ElectionName), Path, description = "The name of the election, for example `scheduler`")),
+    responses((status = 200, description = "The waiting candidates", body = WaitingJson), Problem)
+)]
+pub(crate) async fn waiting_candidates(
+    State(shared): State<HttpState>,
+    name: Result<Path<String>, PathRejection>,
+) -> Result<Json<WaitingJson>, Problem> {
+    let Path(name) = name?;
+    check_name(&name).map_err(|error| Problem::bad_request(error.to_string()))?;
+    shared.own_view()?;
+    let (_, mut session) = shared.seeds().any_status_with_session().await?;
+    let all = session.waiting(Some(&name)).await;
+    let mut all = all.map_err(|failure| Problem(StatusCode::SERVICE_UNAVAILABLE, failure.to_string()))?;
+    Ok(Json(WaitingJson::from(&all.remove(&name).unwrap_or_default())))
+}
+
 /// The elections that a request concerns. A scope's *position* is the epoch of all leaders, or one leader's token.
 #[derive(Clone, Copy)]
 enum Scope<'a> {
@@ -173,7 +230,9 @@ impl Scope<'_> {
     /// Returns the ETag: the position, and a hash of the leaders because positions repeat after a restore.
     fn cursor(self, leaders: &Leaders) -> Cursor {
         let mut hasher = DefaultHasher::new();
-        let mut add = |name: &str, leader: &Campaign| (name, leader.member, leader.token).hash(&mut hasher);
+        let mut add = |name: &str, leader: &Campaign| {
+            (name, leader.member, leader.token, leaders.programs.contains_key(name)).hash(&mut hasher);
+        };
         let position = match self {
             Scope::All => {
                 leaders.elections.iter().for_each(|(name, leader)| add(name, leader));
@@ -251,7 +310,7 @@ mod tests {
             let member = MemberId { address, incarnation: Incarnation(1) };
             (name.to_owned(), Campaign { member, number: 1, token })
         };
-        Leaders { epoch: Epoch(epoch), elections: elections.iter().map(campaign).collect() }
+        Leaders::new(Epoch(epoch), elections.iter().map(campaign).collect())
     }
 
     #[test]

@@ -9,9 +9,7 @@ use coterie_common::Token;
 use super::access::{
     Endpoints, Port, has_token, is_cross_origin, is_for_programs, is_local, parse_secrets, sent_tokens,
 };
-use super::candidates::{
-    ElectionCandidateQuery, GroupCandidateQuery, ReleaseJson, parse_ttl, renewed_candidate,
-};
+use super::candidates::{CandidateQuery, ReleaseJson, parse_ttl, renewed_candidate};
 use super::connections::is_urgent;
 use super::history::HistoryParameters;
 use super::long_poll::{if_none_match, parse_wait};
@@ -52,8 +50,7 @@ pub fn http_request(head: &str, body: &[u8]) {
     assert!(
         !is_for_programs(path) || !["/v1/leave", "/v1/drain", "/v1/tags", "/v1/broadcast"].contains(&path)
     );
-    let _ = Query::<ElectionCandidateQuery>::try_from_uri(&request.uri);
-    let _ = Query::<GroupCandidateQuery>::try_from_uri(&request.uri);
+    let _ = Query::<CandidateQuery>::try_from_uri(&request.uri);
     if let Some(cursor) = if_none_match(headers) {
         assert_eq!(cursor.to_string().parse(), Ok(cursor));
     }

@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::http::elections::WaitingJson;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::versions::{BuildJson, NodeBuild};
@@ -68,8 +69,8 @@ impl From<&DrainCause> for DrainJson {
 /// The candidates that wait in one election.
 #[derive(Debug, Serialize, ToSchema)]
 struct QueueJson {
-    /// Their number.
-    count: u64,
+    #[serde(flatten)]
+    queue: WaitingJson,
     /// The addresses of the first 8, in the order in which they would lead.
     waiting: Vec<String>,
 }
@@ -184,9 +185,15 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
     });
     let mut newest = (first_applied, session.failures().clone());
     let drains = session.drains().await.unwrap_or_default();
-    let queues = session.queues().await.unwrap_or_default().into_iter();
+    let queues = session.waiting(None).await.unwrap_or_default().into_iter();
     let candidates = queues.map(|(name, it)| {
-        (name, QueueJson { count: it.count, waiting: it.first.iter().map(ToString::to_string).collect() })
+        (
+            name,
+            QueueJson {
+                waiting: it.first.iter().map(|(address, _)| address.to_string()).collect(),
+                queue: (&it).into(),
+            },
+        )
     });
     drop(session);
     let auth = &shared.options.auth;

@@ -55,6 +55,7 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(prometheus::targets))
         .routes(routes!(elections::elections))
         .routes(routes!(elections::election))
+        .routes(routes!(elections::waiting_candidates))
         .routes(routes!(shard_groups::shard_groups))
         .routes(routes!(shard_groups::shard_group))
         .routes(routes!(shard_owners::shard_owners))

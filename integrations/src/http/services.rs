@@ -282,9 +282,12 @@ async fn respond(
         None => if_none_match(headers),
     };
     drop((view, catalog));
+    // A watcher has followed this peer's predecessor until its end, so the saved view can only be older.
+    let has_newer = |known: &KnownMembers| wait.is_some() && client_etag.is_some() && known.is_saved();
     if let Some(wait) = wait {
         let _reader = shared.acquire_reader_permit()?;
         let is_newer = |known: &KnownMembers| match client_etag {
+            _ if has_newer(known) => false,
             Some(etag) => etag_of(known.view(), known.catalog()) != etag,
             None => poll.epoch.is_none_or(|epoch| known.view().epoch.0 > epoch),
         };
@@ -292,7 +295,8 @@ async fn respond(
         let _ = timeout(wait, shared.known.subscribe().wait_for(is_newer)).await;
     }
     let (view, catalog) = shared.view_and_catalog()?;
-    let etag = etag_of(&view, &catalog);
+    let etag =
+        client_etag.filter(|_| has_newer(&shared.known.borrow())).unwrap_or_else(|| etag_of(&view, &catalog));
     let header = [(ETAG, format!("\"{etag}\""))];
     let epoch = view.epoch.0;
     Ok(match name {

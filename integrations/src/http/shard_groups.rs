@@ -4,14 +4,15 @@ use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
-use coterie_common::View;
 use coterie_common::state::shard_group::{CandidateId, CandidateSummary, GroupSummary, check_group_name};
 use coterie_common::wire::message::Failures;
+use coterie_common::{Program, View};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
+use crate::program::ProgramJson;
 
 /// All shard groups.
 #[derive(Debug, Serialize, ToSchema)]
@@ -62,7 +63,7 @@ impl<'a> ShardGroupJson<'a> {
         let own = failures.of_group(&group.name);
         let failing = own.map_or(&[][..], |it| &it.candidates);
         let candidate = |it: &CandidateSummary| CandidateJson {
-            candidacy: CandidacyJson::new(it.id, view),
+            candidacy: CandidacyJson::new(it.id, group.programs.get(&it.id), view),
             owned: it.owned,
             releasing: it.releasing,
             releasing_seconds: it.releasing_for.as_secs_f64(),
@@ -94,15 +95,23 @@ pub(crate) struct CandidacyJson<'a> {
     candidacy: u64,
     /// The member's `name` tag. Null if it has none, or if the member is not in this node's view.
     name: Option<&'a str>,
+    /// The program that does the work. It is absent if the member itself does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    program: Option<ProgramJson>,
 }
 
 impl<'a> CandidacyJson<'a> {
-    pub(crate) fn new(CandidateId { member, number }: CandidateId, view: &'a View) -> Self {
+    pub(crate) fn new(
+        CandidateId { member, number }: CandidateId,
+        program: Option<&Program>,
+        view: &'a View,
+    ) -> Self {
         CandidacyJson {
             address: member.address.to_string(),
             incarnation: member.incarnation.0,
             candidacy: number,
             name: view.get(member).and_then(|member| member.tags.get("name")).map(String::as_str),
+            program: program.map(ProgramJson::from),
         }
     }
 }

@@ -46,7 +46,7 @@ impl<'a> ShardOwnersJson<'a> {
     pub fn new(group: &'a str, state: &TopicState, shards: &[u32], view: &'a View) -> Self {
         let TopicContent::ShardGroup(table) = &state.content;
         let owner = |it: &Owner| OwnerJson {
-            candidacy: CandidacyJson::new(it.candidate, view),
+            candidacy: CandidacyJson::new(it.candidate, table.program(it.candidate), view),
             token: it.token,
             releasing: it.is_release_requested,
         };
@@ -108,7 +108,14 @@ impl ShardSelection {
         let mut hasher = DefaultHasher::new();
         table.count().hash(&mut hasher);
         for shard in self.shards(group, table).unwrap_or_default() {
-            let owner = table.owner(shard).map(|it| (it.candidate.member, it.token, it.is_release_requested));
+            let owner = table.owner(shard).map(|it| {
+                (
+                    it.candidate.member,
+                    it.token,
+                    it.is_release_requested,
+                    table.program(it.candidate).is_some(),
+                )
+            });
             (shard, owner).hash(&mut hasher);
         }
         Cursor { epoch: Epoch(0), history_id: hasher.finish() }

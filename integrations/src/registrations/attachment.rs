@@ -89,6 +89,10 @@ impl Registrations {
             if !peer.is_loopback() && !own.contains(&peer) && tcp::is_local(peer) {
                 let found = find_address(peer, own, definition.port).await?;
                 definition.address = (found != peer).then(|| found.to_string());
+                if found == peer {
+                    definition.network = own.iter().copied().filter(|it| !it.is_loopback()).collect();
+                    definition.network.sort_unstable();
+                }
             }
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! The JSON form of a registration, which the HTTP API and the file share. The doc comments are public text.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +43,9 @@ pub(crate) struct Definition {
     /// The fields that only Consul's API sets.
     #[serde(skip)]
     pub(crate) consul: Option<Arc<ConsulFields>>,
+    /// The addresses of a program that has a network of its own, and that clients reach at the peer's address.
+    #[serde(skip)]
+    pub(crate) network: Vec<IpAddr>,
 }
 
 impl Definition {

@@ -54,6 +54,10 @@ pub struct Config {
     /// The longest lease that this member wants from its join on. With `None`, it asks for the seeds' length when it first
     /// needs a lease.
     pub lease: Option<Duration>,
+    /// Whether programs can campaign and own shards through this peer.
+    pub serves_programs: bool,
+    /// The bequest of the previous peer at this address. That peer must have ended before this one's clock has started.
+    pub bequest: Option<coterie_common::wire::message::ExitStatement>,
     /// The join token for a secure cluster.
     pub token: Option<Token>,
     /// The file that `token` came from. The peer has its shell read the file again for a renewed token.
@@ -67,6 +71,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns whether the work of this peer can belong to a program, which may outlast it.
+    pub(crate) fn has_programs(&self) -> bool {
+        self.serves_programs || self.bequest.is_some()
+    }
+
     /// Returns the failure-detection timeouts. Their field keeps its released name.
     pub fn timeouts(&self) -> Timeouts {
         self.patience
@@ -92,6 +101,8 @@ impl Default for Config {
             hand_over_timeout: RELEASE_WARNING_AFTER,
             pause_tolerance: None,
             lease: None,
+            serves_programs: false,
+            bequest: None,
             token: None,
             token_file: None,
             signs: false,

@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coterie_common::base::limits::GUARANTEED_CANDIDATES;
 use coterie_common::health::warnings::Warning;
 use coterie_common::wire::message::CloseReason;
 use coterie_common::{
     Address, ConfirmedDeaths, EventLine, Histogram, Instant, MemberId, Message, SecretKey, SeededRng,
-    Timestamp, WallClock, Warnings,
+    Timestamp, Version, WallClock, Warnings,
 };
 use rand::RngExt;
 
@@ -28,6 +29,8 @@ pub(crate) struct Context {
     pub(crate) me: Address,
     /// The configuration. It never changes.
     pub(crate) config: Config,
+    /// The highest cluster version that a connected seed has stated, as far as this peer supports it.
+    pub(crate) cluster_version: Option<Version>,
     /// The only source of randomness, so one RNG seed determines a run.
     pub(crate) rng: SeededRng,
     /// Event counters, ordered by name for stable output.
@@ -52,6 +55,7 @@ impl Context {
             me,
             wall_clock: WallClock::new(config.started),
             config,
+            cluster_version: None,
             rng: SeededRng::new(rng_seed),
             counters: BTreeMap::new(),
             histograms: BTreeMap::new(),
@@ -59,6 +63,21 @@ impl Context {
             confirmed_deaths: ConfirmedDeaths::default(),
             effects: Vec::new(),
         }
+    }
+
+    /// Returns whether the cluster is known to be at version 9 or later.
+    pub(crate) fn is_ninth(&self) -> bool {
+        self.cluster_version >= Some(Version::NINTH)
+    }
+
+    /// Returns how many campaigns or candidacies an update may list, if version 9 allows `most`.
+    pub(crate) fn listed_candidates(&self, most: usize) -> usize {
+        if self.is_ninth() { most } else { GUARANTEED_CANDIDATES }
+    }
+
+    /// Returns how many the application may start. Before a seed has stated the version, that is `most`.
+    pub(crate) fn accepted_candidates(&self, most: usize) -> usize {
+        self.cluster_version.map_or(most, |_| self.listed_candidates(most))
     }
 
     /// Starts a step at `now`.

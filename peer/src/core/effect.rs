@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use coterie_common::history::Claims;
+use coterie_common::state::program::Participant;
 use coterie_common::state::record::Topic;
 use coterie_common::wire::message::{LinkMessage, Rumor};
 use coterie_common::wire::transfer::Progress;
@@ -28,6 +29,16 @@ pub struct SeedSlot(pub usize);
 /// The shell's identifier for one of this peer's campaigns. IDs are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CampaignId(pub u64);
+
+/// The program for which a campaign or a candidacy starts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Participation {
+    /// The program, with the hash of its secret.
+    pub participant: Participant,
+    /// The shards on which it still works for this peer's predecessor, each with its token. A leadership counts as shard 0.
+    /// The core answers such a claim in the same step, and releases the program's other inherited work.
+    pub running: Vec<(u32, u64)>,
+}
 
 /// The state of one of this peer's campaigns. `Lost` and `Rejected` are final.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +71,8 @@ pub enum CandidacyRequest {
         group: String,
         /// Its number of shards.
         shards: u32,
+        /// The program that does the work, unless this process does.
+        program: Option<Box<Participation>>,
     },
     /// The application has taken these shards, which waited for it since their grants. Each is named with its token.
     Taken(Vec<(u32, u64)>),
@@ -90,6 +103,13 @@ pub enum CandidacyEvent {
     Joined,
     /// The application now holds these shards.
     Granted {
+        /// The ID under which this peer owns them.
+        member: MemberId,
+        /// The shards, each with its fencing token.
+        shards: Vec<(u32, u64)>,
+    },
+    /// The program has got the shards back on which it still works. It precedes every other event.
+    Reclaimed {
         /// The ID under which this peer owns them.
         member: MemberId,
         /// The shards, each with its fencing token.
@@ -318,6 +338,8 @@ pub enum Input {
     SetInstances(Vec<Arc<coterie_common::ServiceInstance>>, Claims),
     /// The application starts a campaign in the election with this name. [`Effect::Campaign`] reports its progress.
     Campaign(CampaignId, String),
+    /// Like `Campaign`, for a program.
+    ProgramCampaign(CampaignId, String, Box<Participation>),
     /// The application ends a campaign. It must already have stopped acting as the leader.
     Resign(CampaignId),
     /// States why a leadership is about to end. The history shows the text as this member's claim.
@@ -348,6 +370,8 @@ pub enum Input {
     PingSeeds,
     /// Hand the shards over, leave the cluster gracefully, then exit. Idempotent.
     Stop,
+    /// Exit without a leave, so that a successor can inherit the work. See [`Peer::can_bequeath`](super::Peer::can_bequeath).
+    Restart,
     /// This peer now listens at another address, and must join again from there. A leaving peer ignores this.
     Moved(Address),
 }

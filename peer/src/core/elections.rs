@@ -22,14 +22,16 @@ use coterie_common::base::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_common::health::warnings::LEADER_FAILING;
 use coterie_common::history::Claims;
 use coterie_common::state::election::check_name;
+use coterie_common::state::program::Participants;
 use coterie_common::state::record::Refusals;
 use coterie_common::{
     Address, Campaign, CampaignUpdate, EventLine, Instant, Leaders, MemberId, RejectReason, Rejection,
 };
 
 use crate::core::context::Context;
-use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason};
+use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason, Participation};
 use crate::core::failed_numbers::FailedNumbers;
+use crate::core::inherited::{Inherited, NOT_RECLAIMED};
 use crate::core::lost_work::LostWork;
 use crate::core::pauses::{Attempt, Pauses};
 use crate::core::resend::Resend;
@@ -40,6 +42,11 @@ pub(crate) struct Elections {
     campaigns: BTreeMap<CampaignId, OwnCampaign>,
     /// The resigned campaigns that the seeds may still hold, each with the first update that omits it.
     resigning: BTreeMap<CampaignId, u64>,
+    pub(crate) inherited: Inherited,
+    /// The highest number whose participant the seeds have. `None` while the updates name no participants.
+    described: Option<u64>,
+    /// The sequence number of the first update that may raise it.
+    describes_from: u64,
     /// The lost leaderships that the application has not resigned.
     lost: LostWork<CampaignId>,
     failed: FailedNumbers<CAMPAIGNS_PER_MEMBER_MAX>,
@@ -68,6 +75,7 @@ struct OwnCampaign {
     elected_at: Option<Instant>,
     /// The application's statement of why its leadership ends.
     claim: Option<String>,
+    program: Option<Participation>,
 }
 
 impl Elections {
@@ -97,9 +105,8 @@ impl Elections {
         if self.leaders.elections.is_empty() || is_served() {
             return BTreeSet::new();
         }
-        let is_current = |leader: &Campaign| {
-            Some(leader.member) == own && self.campaigns.values().any(|it| it.number == Some(leader.number))
-        };
+        let numbers: BTreeSet<u64> = self.campaigns.values().filter_map(|it| it.number).collect();
+        let is_current = |leader: &Campaign| Some(leader.member) == own && numbers.contains(&leader.number);
         let leaders = self.leaders.elections.iter();
         let ended = leaders.filter(|(_, leader)| leader.member.address == me && !is_current(leader));
         ended.map(|(election, _)| election.clone()).collect()
@@ -116,22 +123,98 @@ impl Elections {
 
     // ---- the application ----
 
-    /// Starts a campaign, or rejects it if its name is invalid or this peer has too many.
-    pub(crate) fn campaign(&mut self, cx: &mut Context, id: CampaignId, election: String) {
-        let rejection = if let Err(error) = check_name(&election) {
-            Rejection::new(RejectReason::BadRequest, error.to_string())
-        } else if self.campaigns.len() >= CAMPAIGNS_PER_MEMBER_MAX {
-            let detail =
-                format!("this member already has the maximum of {CAMPAIGNS_PER_MEMBER_MAX} campaigns");
-            Rejection::new(RejectReason::Limit, detail)
-        } else {
-            let before = self.campaigns.insert(
-                id,
-                OwnCampaign { election, number: None, token: None, elected_at: None, claim: None },
-            );
-            return assert!(before.is_none(), "the shell reused {id:?}");
+    /// Starts a campaign of the member `me`, or rejects it if its name is invalid or this peer has too many.
+    pub(crate) fn campaign(
+        &mut self,
+        cx: &mut Context,
+        me: Option<MemberId>,
+        id: CampaignId,
+        election: String,
+        program: Option<Participation>,
+    ) {
+        let mut campaign =
+            OwnCampaign { election, number: None, token: None, elected_at: None, claim: None, program };
+        let limit = cx.accepted_candidates(CAMPAIGNS_PER_MEMBER_MAX);
+        let checked = check_name(&campaign.election)
+            .map_err(|error| Rejection::new(RejectReason::BadRequest, error.to_string()));
+        let rejection = match checked.and_then(|()| self.reclaim(&mut campaign)) {
+            Err(rejection) => rejection,
+            Ok(_)
+                if campaign.number.is_none()
+                    && self.campaigns.len() + self.inherited.iter().len() >= limit =>
+            {
+                Rejection::new(
+                    RejectReason::Limit,
+                    format!("this member already has the maximum of {limit} campaigns"),
+                )
+            }
+            Ok(token) => {
+                assert!(self.campaigns.insert(id, campaign).is_none(), "the shell reused {id:?}");
+                return me
+                    .zip(token)
+                    .into_iter()
+                    .for_each(|(me, token)| self.handle_elected(cx, me, id, token));
+            }
         };
         cx.emit(Effect::Campaign(id, CampaignState::Rejected(rejection)));
+    }
+
+    /// Gives a new campaign the inherited place of its program, if there is one. Returns the token if the program still leads.
+    fn reclaim(&mut self, campaign: &mut OwnCampaign) -> Result<Option<u64>, Rejection> {
+        let Some(program) = &mut campaign.program else { return Ok(None) };
+        let Some(kept) = self.inherited.take(&campaign.election, 0, program)? else { return Ok(None) };
+        let token = std::mem::take(&mut program.running).first().map(|(_, token)| *token);
+        if token.is_some() || kept.work.holdings.is_empty() && !self.is_paused() {
+            campaign.number = Some(kept.work.number);
+            self.lost.record_inherited_renewal(kept.until);
+        } else {
+            self.change_set();
+        }
+        Ok(token)
+    }
+
+    /// Adopts the campaigns of this peer's predecessor. The programs that have already returned without work get their places.
+    pub(crate) fn inherit(&mut self, inherited: Inherited) {
+        self.sequence = self.sequence.max(inherited.last_number());
+        (self.confirmed, self.inherited) = (self.sequence, inherited);
+        let mut campaigns = std::mem::take(&mut self.campaigns);
+        campaigns.values_mut().for_each(|campaign| drop(self.reclaim(campaign)));
+        self.campaigns = campaigns;
+    }
+
+    /// Ends the inherited campaigns that no program has reclaimed in time.
+    pub(crate) fn poll_inherited(&mut self, now: Instant) {
+        for work in self.inherited.take_expired(now) {
+            self.change_set();
+            if !work.holdings.is_empty() {
+                self.failed.insert(work.number, self.sequence);
+                self.claims.set(&work.name, NOT_RECLAIMED);
+            }
+        }
+    }
+
+    /// Sets whether the updates name their participants. The first that does names all.
+    pub(crate) fn set_describing(&mut self, is_describing: bool) {
+        if self.described.is_some() != is_describing {
+            self.described = is_describing.then_some(0);
+            if is_describing && self.has_submitted() {
+                self.change_set();
+            }
+            self.describes_from = self.sequence;
+        }
+    }
+
+    /// Returns the participants that the seeds may lack.
+    pub(crate) fn participants(&self) -> Participants {
+        let new = self.campaigns.values().filter(|it| it.number > self.described);
+        let by_number =
+            new.filter_map(|it| Some((it.number?, it.program.as_ref().map(|it| it.participant.clone()))));
+        Participants { by_number: by_number.collect(), ..Participants::default() }
+    }
+
+    /// Makes the next update name all participants again, because the seeds may have ended their campaigns.
+    fn describe_again(&mut self) {
+        (self.described, self.describes_from) = (self.described.and(Some(0)), self.sequence);
     }
 
     /// Records why the leadership of `id` is about to end.
@@ -225,8 +308,14 @@ impl Elections {
     /// The seeds end the campaigns of a member that has no lease, and do not notify it. When a lease begins,
     /// the submitted campaigns are therefore sent again. Those that the seeds still have keep their places.
     pub(crate) fn record_lease_end(&mut self, now: Instant, until: Option<Instant>) {
-        if self.lost.record_lease(now, until) && until.is_some() && self.has_submitted() {
+        if !self.lost.record_lease(now, until) {
+            return;
+        }
+        if until.is_none() {
+            self.inherited.forbid_claims();
+        } else if self.has_submitted() {
             self.change_set();
+            self.describe_again();
         }
     }
 
@@ -235,7 +324,7 @@ impl Elections {
     }
 
     /// Starts a new sequence number, and makes its update due.
-    fn change_set(&mut self) {
+    pub(crate) fn change_set(&mut self) {
         self.sequence += 1;
         self.resend.restart();
     }
@@ -254,6 +343,7 @@ impl Elections {
     pub(crate) fn handle_history_read(&mut self) {
         if self.sequence > 0 {
             self.change_set();
+            self.describe_again();
         }
     }
 
@@ -282,6 +372,9 @@ impl Elections {
     fn confirm(&mut self, cx: &mut Context, sequence: u64) {
         self.confirmed = self.confirmed.max(sequence);
         self.failed.confirm(sequence);
+        if sequence >= self.describes_from {
+            self.described = self.described.map(|known| known.max(sequence));
+        }
         if sequence == self.sequence {
             self.claims = Claims::default();
         }
@@ -310,6 +403,7 @@ impl Elections {
 
     /// Ends the campaigns that lead, and withdraws those that wait until they can be submitted again.
     pub(crate) fn interrupt(&mut self, cx: &mut Context, reason: LossReason) {
+        self.inherited.forbid_claims();
         if self.has_submitted() {
             self.change_set();
         }
@@ -380,24 +474,22 @@ impl Elections {
     }
 
     /// Returns the numbers of those campaigns.
-    pub(crate) fn failed(&self) -> Vec<u64> {
-        self.failed.to_vec()
+    pub(crate) fn failed(&self, cx: &Context) -> Vec<u64> {
+        self.failed.to_vec(cx.listed_candidates(CAMPAIGNS_PER_MEMBER_MAX))
     }
 
     /// Adds the campaigns that are not submitted to the current set.
-    pub(crate) fn submit(&mut self, now: Instant) {
-        while let Some(id) = self.next_to_submit(now).filter(|_| !self.is_paused()) {
+    pub(crate) fn submit(&mut self, cx: &Context) {
+        let (new, listed): (Vec<_>, Vec<_>) = self.campaigns.iter().partition(|(_, it)| it.number.is_none());
+        let limit = if self.is_paused() { 0 } else { cx.listed_candidates(CAMPAIGNS_PER_MEMBER_MAX) };
+        let room = limit.saturating_sub(listed.len() + self.inherited.iter().len());
+        let is_delayed =
+            |name: &String| self.pauses.delays(name, cx.now, || !self.leaders.elections.contains_key(name));
+        let due = new.into_iter().filter(|(_, it)| !is_delayed(&it.election)).map(|(id, _)| *id);
+        for id in Vec::from_iter(due.take(room)) {
             self.change_set();
             self.campaigns.entry(id).and_modify(|it| it.number = Some(self.sequence));
         }
-    }
-
-    /// Returns the first campaign that is not submitted and may be.
-    fn next_to_submit(&self, now: Instant) -> Option<CampaignId> {
-        let is_delayed =
-            |name: &String| self.pauses.delays(name, now, || !self.leaders.elections.contains_key(name));
-        let mut campaigns = self.campaigns.iter().filter(|(_, it)| !is_delayed(&it.election));
-        campaigns.find(|(_, it)| it.number.is_none()).map(|(id, _)| *id)
     }
 
     /// Starts the leadership of each campaign of `me` that the seeds name as a leader. Ends any that they no longer
@@ -409,7 +501,9 @@ impl Elections {
             (leader.member == me && Some(leader.number) == campaign.number).then_some(leader.token)
         };
         let mut leading = self.campaigns.values().filter(|campaign| campaign.token.is_some());
-        if leading.any(|campaign| token_of(campaign) != campaign.token) {
+        // Earlier leaders name the predecessor of a reclaimed leadership.
+        if leaders.epoch.0 >= me.incarnation.0 && leading.any(|campaign| token_of(campaign) != campaign.token)
+        {
             // The announcement has overtaken the view change that removes this member.
             return self.interrupt(cx, LossReason::Removed);
         }
@@ -421,7 +515,7 @@ impl Elections {
                 self.claims.set(&campaign.election, Claims::NO_LEASE_YET);
                 is_first = true;
             }
-            if is_first {
+            if is_first || self.campaigns.values().any(|campaign| campaign.token.is_some()) {
                 self.interrupt(cx, LossReason::LeaseLapsed);
             }
             return;
@@ -449,6 +543,7 @@ impl Elections {
             return None;
         }
         let submitted = self.campaigns.values().filter_map(|it| Some((it.number?, it.election.clone())));
+        let submitted = submitted.chain(self.inherited.iter().map(|it| (it.number, it.name.clone())));
         Some((
             self.resend.record_attempt(now),
             CampaignUpdate { member, sequence: self.sequence, campaigns: submitted.collect() },

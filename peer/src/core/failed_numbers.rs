@@ -19,12 +19,17 @@ impl<const MAX: usize> FailedNumbers<MAX> {
         self.0.retain(|_, omitted_from| *omitted_from > sequence);
     }
 
+    pub(crate) fn contains(&self, number: u64) -> bool {
+        self.0.contains_key(&number)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(crate) fn to_vec(&self) -> Vec<u64> {
-        self.0.keys().copied().collect()
+    /// Returns the oldest numbers, up to `limit`.
+    pub(crate) fn to_vec(&self, limit: usize) -> Vec<u64> {
+        self.0.keys().take(limit).copied().collect()
     }
 }
 
@@ -37,8 +42,8 @@ mod tests {
         let mut failed = FailedNumbers::<2>::default();
         (1..=3).for_each(|number| failed.insert(number, number + 10));
         failed.confirm(10);
-        assert_eq!(failed.to_vec(), [1, 2]);
+        assert_eq!(failed.to_vec(2), [1, 2]);
         failed.confirm(11);
-        assert_eq!(failed.to_vec(), [2]);
+        assert_eq!(failed.to_vec(2), [2]);
     }
 }

@@ -36,6 +36,11 @@ impl<K: Ord> LostWork<K> {
         std::mem::replace(&mut self.has_lease, until.is_some()) != self.has_lease
     }
 
+    /// Records that a program may act `until` then under a renewal from this peer's predecessor.
+    pub(crate) fn record_inherited_renewal(&mut self, until: Instant) {
+        self.latest_lease_end = self.latest_lease_end.max(until);
+    }
+
     pub(crate) fn has_lease(&self) -> bool {
         self.has_lease
     }

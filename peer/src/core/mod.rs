@@ -24,6 +24,7 @@
 //! cut_off      whether the seeds have lost most of the view
 //! tolerance    this peer's pause tolerance, and its last pause
 //! exits        the exits of other members that this peer reports
+//! succession   the inheritance of a predecessor's work
 //! ```
 //!
 //! A module reads only the modules listed beside it, and returns any result that concerns another. Only `routes` passes
@@ -45,6 +46,7 @@ mod exits;
 mod failed_numbers;
 mod failure;
 mod gossip;
+mod inherited;
 mod instances;
 mod lost_work;
 mod membership;
@@ -59,6 +61,7 @@ mod scope;
 mod seeds;
 mod services;
 mod shard_groups;
+mod succession;
 mod token;
 mod tolerance;
 mod topics;
@@ -69,7 +72,7 @@ use std::sync::Arc;
 use coterie_common::health::warnings::Warning;
 use coterie_common::history::Claims;
 use coterie_common::state::record::{Topic, TopicState};
-use coterie_common::wire::message::{ClusterId, LinkMessage};
+use coterie_common::wire::message::{ClusterId, ExitStatement, LinkMessage};
 use coterie_common::{
     Address, Catalog, Epoch, Histogram, Incarnation, Instant, KnownLeaders, Leaders, MemberId, Message,
     Rejection, Role, RunId, SecretKey, Tags, Timestamp, View,
@@ -79,7 +82,7 @@ pub use config::{Config, OverlayKind};
 pub use counters::Counter;
 pub use effect::{
     Activity, CampaignId, CampaignState, CandidacyEvent, CandidacyId, CandidacyRequest, ConnectionId,
-    DialFailure, Effect, Input, LossReason, MissCause, Missed, SeedSlot, ServiceNotes,
+    DialFailure, Effect, Input, LossReason, MissCause, Missed, Participation, SeedSlot, ServiceNotes,
 };
 pub use record_sender::{ItemErrors, Outcomes};
 pub use saved_view::SavedView;
@@ -126,6 +129,9 @@ pub struct Peer {
     tolerance: tolerance::Tolerance,
     own_pause: tolerance::OwnPause,
     exits: exits::Exits,
+    succession: succession::Succession,
+    /// Until when an exit for a restart waits for this peer's broadcasts.
+    restart_deadline: Option<Instant>,
     /// Whether the application reads the catalog.
     reads_services: bool,
     /// The requester of the last change of the tags, unless that was the application.
@@ -167,6 +173,8 @@ impl Peer {
             tolerance: tolerance::Tolerance::new(cx.config.pause_tolerance),
             own_pause: tolerance::OwnPause::default(),
             exits: exits::Exits::default(),
+            succession: succession::Succession::new(cx.config.bequest.clone()),
+            restart_deadline: None,
             reads_services: true,
             tag_claims: Claims::default(),
             last_rejection: None,
@@ -231,6 +239,7 @@ impl Peer {
             .min(self.services_deadline())
             .min(self.instances_deadline())
             .min(self.token_deadline())
+            .min(self.succession_deadline())
             .min(self.tolerance_deadline())
             .min(self.shard_groups_deadline());
         let gossip = if self.membership.id().is_some() { self.gossip.deadline(now) } else { Instant::NEVER };
@@ -323,6 +332,12 @@ impl Peer {
     /// Returns this peer's ID while it is a member.
     pub fn member(&self) -> Option<MemberId> {
         self.membership.id()
+    }
+
+    /// Returns the statement with which a witness proves the exit of this member.
+    pub fn exit_statement(&self) -> Option<ExitStatement> {
+        let sign = if self.cx.config.has_programs() { ExitStatement::bequest } else { ExitStatement::new };
+        Some(sign(self.cluster()?, self.member()?, self.membership.key()))
     }
 
     /// Returns the key of the current run ID.

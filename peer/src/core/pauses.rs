@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use coterie_common::Instant;
 use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::FAILURE_WINDOW;
 
 /// The number of quick ends or slow failures in a row at which the first pause starts.
 const ENDS_BEFORE_PAUSE: u32 = 5;
@@ -29,10 +30,6 @@ const VACANT_WORK_PACE: Knob<Duration> = Knob::new("VACANT_WORK_PACE", Duration:
 
 /// How long a count outlasts its pause if the work does not start again.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
-
-/// Slow failures are in a row if less than this time lies between them, apart from a pause. It exceeds the
-/// usual network timeouts, of which Linux's 127 s for a TCP connection is the longest.
-const SLOW_FAILURE_WINDOW: Duration = Duration::from_secs(300);
 
 /// The longest pause after slow failures. The first lasts as long as the failed attempt, and each further
 /// failure doubles that. Work that fails after a minute thus spends ten times as long on a healthy worker as
@@ -106,7 +103,7 @@ impl<K: Ord + Clone> Pauses<K> {
         }
         let ends = last.map_or(1, |count| count.ends.saturating_add(1));
         let until = pause_end(ends, (duration, SLOW_PAUSE_MAX), now);
-        let expires_at = until.unwrap_or(now) + SLOW_FAILURE_WINDOW;
+        let expires_at = until.unwrap_or(now) + FAILURE_WINDOW;
         self.slow_counts.insert(work.clone(), Count { ends, ended_at: now, expires_at });
         Some(self.start_pause(work, Pause { until: until?, slow_attempt: Some(attempt) }, now))
     }

@@ -19,21 +19,20 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::coop::unconstrained;
 
-use super::http_candidates::HttpCandidates;
 use super::last_data::{self, CatalogSender, SaveTimes};
 use super::metrics::{metrics, service_metrics};
 use super::node::{Handle, PeerEvent, Topics};
-use super::state_dir::StateDir;
+use super::programs::Programs;
 use super::view_backlog::{ViewEvents, forward_view_events};
 use crate::core::SavedView;
 
-/// Starts `integrations` for a running peer. Call it on the peer's runtime.
+/// Starts `integrations` for a running peer, which must not serve programs on them. Call it on the peer's runtime.
 pub fn start_integrations(
     integrations: Integrations,
     peer: &Handle,
     auth: Authenticator,
 ) -> Result<RunningHooks, Failure> {
-    start_with_registrations(integrations, peer, auth, None, None, None)
+    start_with_registrations(integrations, peer, auth, None, Programs::new(peer.clone()), None)
 }
 
 /// Starts `integrations` for a running peer. With a store, programs can register instances over HTTP. `saved` is
@@ -43,7 +42,7 @@ pub(super) fn start_with_registrations(
     peer: &Handle,
     auth: Authenticator,
     registrations: Option<Registrations>,
-    state_dir: Option<StateDir>,
+    candidates: Programs,
     saved: Option<(SavedView, SaveTimes)>,
 ) -> Result<RunningHooks, Failure> {
     if integrations.reads_services() {
@@ -54,7 +53,7 @@ pub(super) fn start_with_registrations(
         peer: peer.clone(),
         catalog: if saved.is_some() { catalog } else { peer.services().catalog() },
         saved: Mutex::new(saved.map(|saved| (saved, served))),
-        candidates: HttpCandidates::new(peer.clone(), state_dir),
+        candidates,
         registrations,
         runtime: runtime::Handle::current(),
         messages: OnceLock::new(),
@@ -70,7 +69,7 @@ struct PeerApi {
     catalog: watch::Receiver<Option<Arc<Catalog>>>,
     /// The saved view and the sender of `catalog`, until `follow` takes them.
     saved: Mutex<Option<((SavedView, SaveTimes), CatalogSender)>>,
-    candidates: HttpCandidates,
+    candidates: Programs,
     registrations: Option<Registrations>,
     /// The peer's own runtime.
     runtime: runtime::Handle,

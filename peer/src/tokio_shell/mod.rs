@@ -2,7 +2,7 @@
 //!
 //! One task (`node`) owns the core. It waits for input or the core's deadline, steps the core, and starts the resulting
 //! effects. It never blocks on the network, the disk or the terminal. `console` reads stdin, `options` parses the
-//! command line, `relocation` follows the host's address, and `api` serves the integrations. `http_candidates` campaigns
+//! command line, `relocation` follows the host's address, and `api` serves the integrations. `programs` campaigns
 //! for HTTP clients. `witnessed` and `state_dir` let another process prove this one's exit. `last_data` serves the view
 //! that an earlier process has saved there.
 
@@ -15,13 +15,13 @@ mod console;
 #[doc(hidden)]
 pub mod fuzz;
 #[cfg(feature = "cli")]
-mod http_candidates;
-#[cfg(feature = "cli")]
 mod last_data;
 mod metrics;
 mod node;
 #[cfg(feature = "cli")]
 mod options;
+#[cfg(feature = "cli")]
+mod programs;
 #[cfg(feature = "cli")]
 mod registrations;
 #[cfg(feature = "cli")]

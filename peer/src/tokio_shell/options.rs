@@ -31,6 +31,7 @@ use tokio::task::JoinHandle;
 use super::api::start_with_registrations;
 use super::candidate::{ShardGroupArg, keep_campaigning, keep_holding_shards};
 use super::node::{Handle, Options, start_since};
+use super::programs::Programs;
 use super::registrations::{RegistrationArgs, start_registrations};
 use super::relocation::follow_address;
 use super::services::{ChangeArgs, ServiceArgs};
@@ -38,6 +39,7 @@ use super::state_dir::{StateDir, ViewFile};
 use super::tags::{TagList, parse_tag, parse_tag_list};
 use super::wrapped::{WrapArgs, Wrapper, take_command};
 use crate::core::{Config, OverlayKind};
+use coterie_common::net::platform::restart_signal;
 
 /// The default of `--messages` for a peer without keys and without a command.
 const DEMO_MESSAGES: u64 = 10;
@@ -244,6 +246,7 @@ impl PeerArgs {
         let state_dir = StateDir::choose(self.state_dir.as_deref(), &place).await?;
         let view_file = state_dir.as_ref().and_then(|it| it.view_file(&list.seeds));
         let registrations_file = self.registrations.open(state_dir.as_ref(), wrapper.is_some())?;
+        let has_socket = self.socket.is_some();
         let mut integrations =
             self.integrations.with_socket(self.socket).prepare(&auth, self.node.insecure)?;
         if let Some(file) = state_dir.as_ref().and_then(StateDir::checkpoint_file) {
@@ -253,11 +256,17 @@ impl PeerArgs {
         let former = address_file.as_ref().and_then(|it| it.former);
         let startup = self.member.begin_startup();
         let preparing = self.member.prepare(&self.node, &place, former, list, auth.clone(), &startup);
-        let mut stopped = std::pin::pin!(stop_signal());
+        // It returns whether the signal asks for a restart.
+        let mut stopped = std::pin::pin!(async {
+            tokio::select! {
+                () = stop_signal() => false,
+                () = restart_signal() => true,
+            }
+        });
         let stop_requested = async {
             match &mut wrapper {
                 Some(wrapper) => wrapper.stop_requested().await,
-                None => stopped.as_mut().await,
+                None => drop(stopped.as_mut().await),
             }
         };
         let mut prepared = tokio::select! {
@@ -275,6 +284,8 @@ impl PeerArgs {
         options.dns = integrations.dns();
         options.consul = integrations.consul();
         options.console = wrapper.is_none();
+        options.core.serves_programs = has_socket || options.http.is_some();
+        options.core.bequest = state_dir.as_ref().and_then(|it| it.bequest(options.address));
         let is_demo = !auth.is_secure() && wrapper.is_none();
         options.core.broadcasts_console = is_demo || self.broadcast_stdin;
         options.core.messages = self.messages.unwrap_or(if is_demo { DEMO_MESSAGES } else { 0 });
@@ -298,16 +309,17 @@ impl PeerArgs {
             tag_file.keep(&handle).await;
         }
         handle.set_change_policy(self.changes.policy(auth.is_secure())).await;
-        handle.set_stop_timeout(self.wrap.stop_timeout);
+        self.wrap.stop_timeout.into_iter().for_each(|timeout| handle.set_stop_timeout(timeout));
         let services = plan.publish(&handle)?;
         let registrations = start_registrations(&handle, services, registrations_file, services_directory)?;
         handle.set_drain_store(std::sync::Arc::new(registrations.clone())).await;
+        let programs = Programs::new(handle.clone());
         let hooks = start_with_registrations(
             integrations,
             &handle,
             auth,
             Some(registrations.clone()),
-            state_dir.clone(),
+            programs.clone(),
             saved,
         )?;
         let warned = handle.clone();
@@ -334,7 +346,13 @@ impl PeerArgs {
         if let Some(wrapper) = wrapper {
             return wrapper.run(&handle, running, &registrations, state_dir, finish).await;
         }
-        until_stopped(running, stopped, async || handle.stop().await).await?;
+        let stop = async |is_restart| {
+            let has_proof = state_dir.as_ref().is_some_and(|it| it.has_saved_statement(&handle));
+            if !(is_restart && programs.exit_for_restart(has_proof).await) {
+                handle.stop().await;
+            }
+        };
+        until_stopped(running, stopped, stop).await?;
         finish.await;
         Ok(0)
     }

@@ -240,7 +240,7 @@ impl Log {
         let first = self.queue.first().map(|&(port, number, token)| {
             (ELECTION.to_owned(), Campaign { member: self.members[&port].id, number, token })
         });
-        let leaders = Arc::new(Leaders { epoch: Epoch(epoch), elections: first.into_iter().collect() });
+        let leaders = Arc::new(Leaders::new(Epoch(epoch), first.into_iter().collect()));
         (epoch > 0).then_some(SessionMessage::Leaders { leaders, needs_lease: true })
     }
 }

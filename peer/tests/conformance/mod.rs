@@ -109,10 +109,13 @@ fn play(steps: &[Step], rng_seed: u8) -> Result<(), String> {
             }
             ("work", Some(program)) => {
                 program.candidacy = (CandidacyId(program.candidacy.0.0 + 1), false);
-                let join = CandidacyRequest::Join { group: GROUP.to_owned(), shards: SHARDS };
+                let join = CandidacyRequest::Join { program: None, group: GROUP.to_owned(), shards: SHARDS };
                 seeds.inputs.push_back(Input::Candidacy(program.candidacy.0, join));
             }
             ("release", Some(program)) => {
+                if program.shards.is_empty() {
+                    return Err(format!("line {}, RNG seed {rng_seed}: no shard to release", step.line));
+                }
                 let (shard, token, _) = program.shards.remove(0);
                 let release = if step.has("failed") {
                     CandidacyRequest::ReleaseFailed

@@ -166,6 +166,8 @@ impl Player {
             pause_tolerance: words.key("tolerance").map(duration),
             lease: words.key("lease").map(duration),
             token_file: words.key("token-file").map(|_| "join.token".into()),
+            serves_programs: false,
+            bequest: None,
             signs: words.key("signs").is_some(),
             max_version: Version::LATEST,
             patience: Timeouts::default(),

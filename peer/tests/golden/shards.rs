@@ -24,7 +24,7 @@ pub(super) fn parse_request(words: Words<'_>) -> Input {
     };
     let shards = words.number("shards").map_or(SHARDS, |count| count as u32);
     let request = match words.at(1) {
-        "join" => CandidacyRequest::Join { group: GROUP.to_owned(), shards },
+        "join" => CandidacyRequest::Join { program: None, group: GROUP.to_owned(), shards },
         "taken" => CandidacyRequest::Taken(words.from(2).0.iter().map(holding).collect()),
         "lease-expired" => {
             let (shard, token) = holding(&words.at(2));

@@ -93,7 +93,7 @@ impl Calls {
             _ if is_removal => Input::Candidacy(CandidacyId(subject), CandidacyRequest::Withdraw),
             _ => Input::Candidacy(
                 CandidacyId(subject),
-                CandidacyRequest::Join { group: call.group(), shards: 1 },
+                CandidacyRequest::Join { program: None, group: call.group(), shards: 1 },
             ),
         })
     }

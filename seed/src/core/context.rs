@@ -45,6 +45,8 @@ pub(crate) struct Context {
     pub(crate) round_trips: RoundTrips,
     /// The proved exits, which end the wait for a lease. Only `routes` changes them.
     pub(crate) exits: Exits,
+    /// The reported bequests, which end no wait until the log has them.
+    pub(crate) bequests: Exits,
     wall_clock: WallClock,
     /// The effects of the current step, in order.
     effects: Vec<Effect>,
@@ -65,6 +67,7 @@ impl Context {
             actors: Actors::default(),
             round_trips: RoundTrips::default(),
             exits: Exits::default(),
+            bequests: Exits::default(),
             effects: Vec::new(),
         }
     }

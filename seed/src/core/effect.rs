@@ -56,7 +56,6 @@ impl Commit {
 
 /// The content of a committed entry.
 #[derive(Clone, Debug, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "almost every payload is an entry")]
 pub enum Payload {
     /// An application entry.
     Entry(Entry),

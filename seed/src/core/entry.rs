@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use coterie_common::history::Actor;
 use coterie_common::wire::message::{
-    BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, Note, OwnAction, OwnRequest, Reachability, Renewal,
-    RenewalVotes, Revocation, SeedId, SeedRecord, Stages, Vote, Witness,
+    BallotId, Cause, ClusterId, ExitReport, Joiner, JurorVote, Lapse, Note, OwnAction, OwnRequest,
+    Reachability, Renewal, RenewalVotes, Revocation, SeedId, SeedRecord, Stages, Vote, Witness,
 };
 use coterie_common::{
     Address, Change, Extensions, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Timestamp, Version,
@@ -188,6 +188,9 @@ pub enum Body {
         /// The longest lease that a seed may grant it. The first recorded length is final.
         time: Duration,
     },
+    /// Reports the exit of a peer by its bequest. The seeds then need not wait for its lease, unless a program holds work
+    /// at this index. The peer has ended before this entry, so it has passed no later work on.
+    Exit(Box<ExitReport>),
 }
 
 impl Body {
@@ -195,7 +198,10 @@ impl Body {
     pub fn version(&self) -> Version {
         match self {
             Body::Upgrade(version) => *version,
-            Body::Holder { .. } => Version::NINTH,
+            Body::Holder { .. }
+            | Body::Exit(_)
+            | Body::Join { joiner: Joiner { heir: Some(_), .. }, .. }
+            | Body::Own(OwnRequest { participants: Some(_), .. }) => Version::NINTH,
             _ => Version::OLDEST,
         }
     }
@@ -270,6 +276,8 @@ pub enum Applied {
     Left,
     /// The member has the tags or campaigns that it requested, now or from an earlier entry. Also the result of an actor or a note.
     Updated,
+    /// The peer has ended, and none of its programs can be working.
+    ExitProved,
     /// The campaigns of a member without a lease were ended.
     CampaignsEnded,
     /// These changes of reachability were valid, and are recorded.
@@ -342,6 +350,7 @@ impl fmt::Display for Entry {
             Body::Revoke(revocation) => write!(f, "Revoke {:?}", revocation.revoked),
             Body::Lease(time) => write!(f, "Lease {time:?}"),
             Body::Holder { member, time } => write!(f, "Holder {member} of {time:?}"),
+            Body::Exit(report) => write!(f, "Exit of {}", report.statement.member),
             Body::Upgrade(version) => write!(f, "Upgrade to {version}"),
             Body::Reachability(records) => write!(f, "Reachability of {}", records.len()),
             Body::Renewal { renewal, .. } => {

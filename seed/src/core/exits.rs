@@ -32,6 +32,9 @@ impl Exits {
         let witness = |member| Some((member, self.get(member)?.witness));
         match body {
             Body::Deaths(records) => records.iter().filter_map(|record| witness(record.dead)).collect(),
+            Body::Join { joiner, .. } if let Some(heir) = &joiner.heir => {
+                [(heir.bequest.member, Witness::Successor(joiner.address))].into()
+            }
             Body::Join { joiner, replaces, .. } => {
                 witness(MemberId { address: joiner.address, incarnation: *replaces }).into_iter().collect()
             }

@@ -317,7 +317,7 @@ mod tests {
         };
         let led =
             |name: &str, port| (name.to_owned(), Campaign { member: member(port), number: 1, token: 2 });
-        let leaders = Leaders { epoch: Epoch(2), elections: [led("a", 1), led("b", 2)].into() };
+        let leaders = Leaders::new(Epoch(2), [led("a", 1), led("b", 2)].into());
         let stopped_elections = ["a", "c"].map(str::to_owned).into();
         let failures = Failures { unreachable: vec![member(2)], stopped_elections, shard_groups: Vec::new() };
         let text = Metrics::from_iter([leader_active_gauge(&leaders, &[], &failures, &Verdicts::default())])

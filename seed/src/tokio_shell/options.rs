@@ -301,7 +301,7 @@ impl SeedArgs {
             topics: SeedTopics::default(),
         };
         let hooks = integrations.start(Role::Seed, local, auth, Arc::new(api))?;
-        until_stopped(running, stopped, async || handle.stop().await).await?;
+        until_stopped(running, stopped, async |()| handle.stop().await).await?;
         hooks.finish().await;
         Ok(())
     }

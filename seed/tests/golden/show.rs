@@ -363,6 +363,7 @@ pub(super) fn show_entry(entry: &Entry) -> String {
         | Body::Revoke(_)
         | Body::Lease(_)
         | Body::Holder { .. }
+        | Body::Exit(_)
         | Body::Renewal { .. }
         | Body::Actor(_)
         | Body::Note(_)

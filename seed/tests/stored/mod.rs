@@ -18,8 +18,9 @@ use coterie_common::base::log_event::hex;
 use coterie_common::history::Actor;
 use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::wire::message::{
-    BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Reachability, Renewal,
-    Revocation, Revoked, SeedId, SeedRecord, Stages, Subject, TagUpdate, Vote,
+    BallotId, Cause, ClusterId, ExitReport, ExitStatement, Joiner, JurorVote, Lapse, OwnAction, OwnRequest,
+    Reachability, Renewal, Revocation, Revoked, SeedId, SeedRecord, Stages, Subject, TagUpdate, Vote,
+    Witness,
 };
 use coterie_common::{
     Address, Advertisement, CampaignUpdate, Epoch, Finding, HostEvidence, Incarnation, MemberId, RunId,
@@ -177,6 +178,14 @@ fn sixth_version_entries() -> Vec<Entry> {
     ]
 }
 
+fn ninth_version_entries() -> Vec<Entry> {
+    let (member, extensions) = (id(6001), Default::default());
+    let statement =
+        ExitStatement { cluster: ClusterId([1; 16]), member, run_id: RunId(2), proof: None, extensions };
+    let exit = Body::Exit(Box::new(ExitReport::new(statement, Witness::Supervisor)));
+    [Body::Holder { member, time: Duration::from_millis(500) }, exit].map(Entry::new).into()
+}
+
 fn read_stored(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name)).unwrap()
 }
@@ -222,7 +231,7 @@ fn entry_encoding_is_unchanged() {
         sixth_version_entries(),
         seventh_version::notes(),
         eighth_version::entries(),
-        vec![Entry::new(Body::Holder { member: id(6001), time: Duration::from_millis(500) })],
+        ninth_version_entries(),
     ]
     .concat();
     assert_eq!(entries.len(), released.lines().count());
@@ -245,8 +254,6 @@ fn entry_encoding_is_unchanged() {
 
 #[test]
 fn entry_of_version_8_ends_with_its_extensions() {
-    use coterie_common::wire::message::Witness;
-
     let member = MemberId { address: at(1), incarnation: Incarnation(3) };
     let exits = [(member, Witness::Supervisor)].into();
     let entry = Entry::new(Body::Deaths(Vec::new())).with_exits(&exits);

@@ -43,7 +43,7 @@ pub(crate) fn message(stream: &mut Stream<'_>) -> SessionMessage {
         0 | 1 => {
             let epoch = Epoch(stream.below(32));
             let elections = (0..stream.below(4)).map(|_| leader(stream)).collect();
-            let leaders = Arc::new(Leaders { epoch, elections });
+            let leaders = Arc::new(Leaders { programs: [].into(), epoch, elections });
             SessionMessage::Leaders { leaders, needs_lease: stream.below(4) == 3 }
         }
         2 => SessionMessage::CampaignsUpdated { sequence: stream.below(8), result: Ok(()) },

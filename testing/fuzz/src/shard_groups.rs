@@ -99,7 +99,7 @@ pub(crate) fn inputs(stream: &mut Stream<'_>, seed: SeedSlot, candidacies: &mut 
         0..3 => {
             *candidacies += 1;
             let group = name(stream);
-            let join = CandidacyRequest::Join { group: group.clone(), shards: count(stream) };
+            let join = CandidacyRequest::Join { program: None, group: group.clone(), shards: count(stream) };
             return vec![
                 Input::Session { seed, message: Message::Versions(Build::own(Version::LATEST)) },
                 Input::Candidacy(CandidacyId(*candidacies), join),

@@ -6,6 +6,7 @@ mod elections;
 mod holders;
 mod lapses;
 mod leases;
+mod programs;
 mod recoveries;
 mod released;
 mod renewals;

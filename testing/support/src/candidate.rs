@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use coterie_common::base::clock::time_including_suspend;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::DEADLINE;
 use crate::http::send;
+use crate::{DEADLINE, wait_until};
 
 /// A line of the stream.
 #[derive(Debug)]
@@ -72,9 +72,32 @@ impl Candidate {
 
     /// Like [`start`](Self::start). Every request carries `headers`, each of which follows a line break.
     pub fn start_with(peer: SocketAddr, target: &str, headers: &str) -> Self {
-        let socket = send(peer, &format!("POST {target} HTTP/1.1{headers}"), "");
+        Self::open(peer, target, headers, "").unwrap_or_else(|status| panic!("{target}: {status}"))
+    }
+
+    /// Reclaims the work of `running` at the successor of this candidate's peer. The error is the status of a refusal.
+    pub fn resume(&self, peer: SocketAddr, target: &str, running: &[Line]) -> Result<Self, u16> {
+        self.resume_as(self.id(), peer, target, running)
+    }
+
+    /// Like [`resume`](Self::resume), for the candidate `id`. It repeats the request while the peer answers 503.
+    pub fn resume_as(&self, id: &str, peer: SocketAddr, target: &str, running: &[Line]) -> Result<Self, u16> {
+        let held = running.iter().map(|it| json!({"token": it.token(), "shard": it.json["shard"]}));
+        let (body, mut result) = (Value::from_iter(held).to_string(), Err(503));
+        wait_until("an answer to the claim", || {
+            result = Self::open(peer, &format!("{target}&resume={id}"), &self.client.headers, &body);
+            !matches!(result, Err(503))
+        });
+        result
+    }
+
+    fn open(peer: SocketAddr, target: &str, headers: &str, body: &str) -> Result<Self, u16> {
+        let socket = send(peer, &format!("POST {target} HTTP/1.1{headers}"), body);
         let mut text = BufReader::new(socket.try_clone().unwrap()).lines().map_while(Result::ok);
-        assert_eq!(text.next().unwrap(), "HTTP/1.1 200 OK", "{target}");
+        let status: u16 = text.next().unwrap().split(' ').nth(1).unwrap().parse().unwrap();
+        if status != 200 {
+            return Err(status);
+        }
         // A chunk holds whole lines, so the other lines are headers and the sizes of chunks.
         let mut events = text
             .filter(|line| line.starts_with('{'))
@@ -92,7 +115,7 @@ impl Candidate {
                 }
             }
         });
-        Candidate { socket, lines, client }
+        Ok(Candidate { socket, lines, client })
     }
 
     /// Returns the candidate's ID.

@@ -12,7 +12,7 @@ const LAYERS: [(&str, &[&str]); 39] = [
     ("peer/src/core/overlay", &["context", "membership"]),
     ("peer/src/core/failure", &["context", "membership", "overlay"]),
     ("peer/src/core/gossip", &["context", "membership", "overlay"]),
-    ("peer/src/core/elections", &["context", "failed_numbers", "lost_work", "pauses", "resend"]),
+    ("peer/src/core/elections", &["context", "failed_numbers", "inherited", "lost_work", "pauses", "resend"]),
     ("peer/src/core/services", &[]),
     ("peer/src/core/advertisement", &["context", "record_sender"]),
     ("peer/src/core/instances", &["context", "record_sender"]),
@@ -20,7 +20,7 @@ const LAYERS: [(&str, &[&str]); 39] = [
     ("peer/src/core/topics", &[]),
     (
         "peer/src/core/shard_groups",
-        &["context", "failed_numbers", "lost_work", "pauses", "record_sender", "topics"],
+        &["context", "failed_numbers", "inherited", "lost_work", "pauses", "record_sender", "topics"],
     ),
     ("peer/src/core/scope", &["context"]),
     ("peer/src/core/token", &["context"]),

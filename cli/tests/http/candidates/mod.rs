@@ -4,6 +4,7 @@ pub(crate) mod failures;
 mod leases;
 mod limits;
 mod pools;
+mod programs;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -193,7 +194,11 @@ fn bad_requests_for_candidates_name_their_cause() {
         (peer, "POST /v1/elections/a/candidates?ttl=199ms", "", 400, "from 200ms to 60s"),
         (peer, "POST /v1/elections/a/candidates?ttl=61s", "", 400, "from 200ms to 60s"),
         (peer, "POST /v1/elections/a/candidates?ttl=5", "", 400, "invalid ttl=5;"),
-        (peer, "POST /v1/elections/a/candidates?shards=2", "", 400, "unknown field `shards`"),
+        (peer, "POST /v1/elections/a/candidates?shards=2", "", 400, "an election has no `shards`"),
+        (peer, "POST /v1/elections/a/candidates?tll=2s", "", 400, "unknown field `tll`"),
+        (peer, "POST /v1/elections/a/candidates?program=a%20b", "", 400, "program name"),
+        (peer, "POST /v1/elections/a/candidates?address=db", "", 400, "use HOST:PORT"),
+        (peer, "POST /v1/elections/a/candidates?resume=12", "", 400, "invalid `resume`"),
         (peer, "POST /v1/elections/a/candidates", r#"{"ttl":"9s"}"#, 400, "takes no body"),
         (peer, "POST /v1/shard-groups/a/candidates", "", 400, "number of shards is missing"),
         (peer, "POST /v1/shard-groups/a/candidates?shards=0", "", 400, "between 1 and 16384"),

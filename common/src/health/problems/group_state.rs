@@ -159,6 +159,7 @@ mod tests {
             is_withdrawing: false,
         });
         let summary = GroupSummary {
+            programs: [].into(),
             name: "jobs".to_owned(),
             epoch: Epoch(9),
             shards: 12,

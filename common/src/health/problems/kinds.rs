@@ -58,7 +58,7 @@ kinds! {
                     what has changed.",
     }
 
-    /// An election has stopped, or its leader is unreachable, has no lease or keeps failing.
+    /// An election has stopped, a limit refuses its only candidates, or its leader is unreachable, has no lease or keeps failing.
     ELECTION_BLOCKED {
         name: "election_blocked",
         severity: Outage,
@@ -67,7 +67,7 @@ kinds! {
                     and its connections to the seeds, or start a candidate.",
     }
 
-    /// A shard has no owner or keeps failing, an owner is unreachable or has no lease, or a release hangs.
+    /// A shard has no owner or keeps failing, a limit refuses a group's only candidates, an owner is unreachable or has no lease, or a release hangs.
     SHARDS_BLOCKED {
         name: "shards_blocked",
         severity: Outage,

@@ -296,7 +296,7 @@ mod tests {
     #[test]
     fn leader_is_active_only_with_the_grants_of_a_majority() {
         let campaign = Campaign { member: member(), number: 1, token: 2 };
-        let leaders = Leaders { epoch: Epoch(2), elections: [("jobs".to_owned(), campaign)].into() };
+        let leaders = Leaders::new(Epoch(2), [("jobs".to_owned(), campaign)].into());
         for (denials, seeds, expected) in [(0, 0, true), (1, 3, true), (1, 2, false), (2, 3, false)] {
             let mut reports = vec![Outages::default(); seeds];
             reports[..denials].iter_mut().for_each(|it| it.leaders_without_grant.push("jobs".to_owned()));
@@ -315,7 +315,7 @@ mod tests {
     #[test]
     fn stopped_elections_and_unreachable_leaders_are_outages() {
         let campaign = Campaign { member: member(), number: 1, token: 2 };
-        let leaders = Leaders { epoch: Epoch(2), elections: [("jobs".to_owned(), campaign)].into() };
+        let leaders = Leaders::new(Epoch(2), [("jobs".to_owned(), campaign)].into());
         let describe = |unreachable, is_confirmed| {
             let stopped_elections = ["jobs", "mail"].map(str::to_owned).into();
             let failures =
@@ -345,8 +345,9 @@ mod tests {
     #[test]
     fn work_without_a_quorum_is_neither_running_nor_stopped() {
         let campaign = |index| (format!("e{index}"), Campaign { member: member(), number: 1, token: 2 });
-        let leaders = Leaders { epoch: Epoch(2), elections: (0..LISTED_MAX + 2).map(campaign).collect() };
+        let leaders = Leaders::new(Epoch(2), (0..LISTED_MAX + 2).map(campaign).collect());
         let groups = [0, 3, 4].map(|unowned| GroupSummary {
+            programs: [].into(),
             name: format!("g{unowned}"),
             epoch: Epoch(9),
             shards: 4,
@@ -389,6 +390,7 @@ mod tests {
                 is_withdrawing: false,
             };
             GroupSummary {
+                programs: [].into(),
                 name: name.to_owned(),
                 epoch: Epoch(9),
                 shards: 4,

@@ -288,6 +288,26 @@ kinds! {
         remedy: "Stop the workers that use the wrong number, or follow the detail.",
     }
 
+    ELECTION_REFUSED {
+        key: "a limit refuses a candidate in election *name*",
+        nodes: Nodes::Peers,
+        detail: Detail::Public,
+        meaning: "Within the last 15 s, the peer or the seeds have refused a program's candidate. That is an outage \
+                  if the election has no leader.",
+        remedy: "The detail names the [limit](limits.md). Stop other candidates, or run the program on another host.",
+        is_urgent: true,
+    }
+
+    GROUP_REFUSED {
+        key: "a limit refuses a candidate in shard group *name*",
+        nodes: Nodes::Peers,
+        detail: Detail::Public,
+        meaning: "Within the last 15 s, the peer or the seeds have refused a program's candidate. That is an outage \
+                  if the group has no candidate.",
+        remedy: "The detail names the [limit](limits.md). Stop other candidates, or run the program on another host.",
+        is_urgent: true,
+    }
+
     CLUSTER_TOO_OLD {
         key: "the cluster version is too low for this peer",
         nodes: Nodes::Peers,

@@ -1,6 +1,7 @@
 //! A session with a seed, for a client that is not a member.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -19,10 +20,10 @@ use crate::state::shard_group::GroupSummary;
 use crate::wire::message::history::{HistoryMessage, HistoryPart, HistoryQuery};
 use crate::wire::message::{
     Affected, Capacity, CloseReason, DrainCause, ExitMessage, Failures, HolderMessage, OperatorMessage,
-    Outages, SeedStatus, SessionMessage, SilenceMessage, Witness,
+    Outages, ProgramMessage, SeedStatus, SessionMessage, SilenceMessage, Waiting, Witness,
 };
 use crate::wire::transfer::PROGRESS_NONCE;
-use crate::{Address, Build, Instant, MemberId, Message, Version, Wire};
+use crate::{Address, Build, Instant, Leaders, MemberId, Message, Version, Wire};
 
 /// The timeout for connecting to a seed, and for the start of each answer.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
@@ -62,6 +63,8 @@ pub struct Observer {
     /// The outages that the seed reported before its last status.
     outages: Outages,
     failures: Failures,
+    /// The last leaders on the session. The next push may have only their changes.
+    leaders: Arc<Leaders>,
 }
 
 impl Observer {
@@ -91,6 +94,7 @@ impl Observer {
             is_pong_in_order: false,
             outages: Outages::default(),
             failures: Failures::default(),
+            leaders: Arc::default(),
         };
         if let Some(credentials) = auth.credentials() {
             observer.send(SessionMessage::Authorize(Box::new(credentials)));
@@ -164,7 +168,7 @@ impl Observer {
         let _ = self.outbox.send_message(&Message::Session(message), Wire::Native, self.me);
     }
 
-    /// Waits for the next session message.
+    /// Waits for the next session message. It returns changes of the leaders as the whole `Leaders`.
     pub async fn next(&mut self) -> Result<SessionMessage, Failure> {
         loop {
             if let Some(message) = self.next_or_pong().await? {
@@ -201,7 +205,20 @@ impl Observer {
                         self.check_cluster_version(status.cluster.is_some())?;
                         return Ok(Some(SessionMessage::Status(status)));
                     }
+                    Message::Session(SessionMessage::Program(ProgramMessage::Leaders(changes))) => {
+                        let leaders = changes.apply(&self.leaders);
+                        self.leaders = Arc::new(
+                            leaders.ok_or_else(|| self.failure("has skipped a change of the leaders"))?,
+                        );
+                        return Ok(Some(SessionMessage::Leaders {
+                            leaders: Arc::clone(&self.leaders),
+                            needs_lease: true,
+                        }));
+                    }
                     Message::Session(message) => {
+                        if let SessionMessage::Leaders { leaders, .. } = &message {
+                            self.leaders = Arc::clone(leaders);
+                        }
                         if message.is_continued() {
                             self.record_progress();
                         }
@@ -292,8 +309,19 @@ impl Observer {
 
     /// Requests the summary of each shard group.
     pub async fn shard_groups(&mut self) -> Result<Vec<GroupSummary>, Failure> {
+        let mut programs = BTreeMap::new();
         let is_answer = |message| match message {
-            SessionMessage::ShardGroups(groups) => Some(groups),
+            SessionMessage::Program(ProgramMessage::OfCandidacies(all)) => {
+                programs = all;
+                None
+            }
+            SessionMessage::ShardGroups(mut groups) => {
+                for group in &mut groups {
+                    group.programs =
+                        group.candidates.iter().filter_map(|it| programs.remove_entry(&it.id)).collect();
+                }
+                Some(groups)
+            }
             _ => None,
         };
         self.failures = Failures::default();
@@ -346,13 +374,26 @@ impl Observer {
         self.request(SessionMessage::Operator(OperatorMessage::DrainsRequest), is_answer).await
     }
 
-    /// Requests the candidates that wait in each election.
-    pub async fn queues(&mut self) -> Result<BTreeMap<String, Affected>, Failure> {
+    /// Requests the candidates that wait in `election`, or in each. Call [`status`](Self::status) first.
+    pub async fn waiting(&mut self, election: Option<&str>) -> Result<BTreeMap<String, Waiting>, Failure> {
+        if self.cluster_version() >= Version::NINTH {
+            let is_answer = |message| match message {
+                SessionMessage::Program(ProgramMessage::Waiting(all)) => Some(all),
+                _ => None,
+            };
+            let request = ProgramMessage::WaitingRequest(election.map(str::to_owned));
+            return self.request(SessionMessage::Program(request), is_answer).await;
+        }
         let is_answer = |message| match message {
             SessionMessage::Operator(OperatorMessage::Queues(all)) => Some(all),
             _ => None,
         };
-        self.request(SessionMessage::Operator(OperatorMessage::QueuesRequest), is_answer).await
+        let all = self.request(SessionMessage::Operator(OperatorMessage::QueuesRequest), is_answer).await?;
+        let waiting = |it: Affected| Waiting {
+            count: it.count,
+            first: it.first.into_iter().map(|address| (address, None)).collect(),
+        };
+        Ok(all.into_iter().map(|(name, it)| (name, waiting(it))).collect())
     }
 
     /// Requests the seed's status and events of the history.

@@ -43,12 +43,13 @@ pub use text_file::read_text;
 #[cfg(unix)]
 pub use unix::{
     descriptor_limit, is_hang_up_ignored, is_own_shortage, private_file, raise_descriptor_limit,
-    stderr_without_buffer, stdout_without_buffer, stop_signal, survive_file_size_limit,
+    restart_signal, stderr_without_buffer, stdout_without_buffer, stop_signal, survive_file_size_limit,
 };
 #[cfg(windows)]
 pub use windows::{
     descriptor_limit, is_own_shortage, private_file, raise_descriptor_limit, report_refusal_at_once,
-    stderr_without_buffer, stdout_without_buffer, stop_signal, survive_file_size_limit, wait_for_exit,
+    restart_signal, stderr_without_buffer, stdout_without_buffer, stop_signal, survive_file_size_limit,
+    wait_for_exit,
 };
 
 use std::time::Duration;

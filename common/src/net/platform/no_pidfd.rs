@@ -36,6 +36,14 @@ impl Process {
         match *self {}
     }
 
+    pub fn identity(&self) -> (i32, u64) {
+        match *self {}
+    }
+
+    pub fn name(&self) -> Option<String> {
+        match *self {}
+    }
+
     pub fn own_id(&self) -> Option<u32> {
         match *self {}
     }

@@ -65,6 +65,17 @@ impl Process {
         self.id == other.id && inode(self).is_some_and(|it| Some(it) == inode(other)) && !self.has_ended()
     }
 
+    /// Returns a value that is equal for all results of [`connected_to`](Self::connected_to) that are one running process.
+    pub fn identity(&self) -> (i32, u64) {
+        (Pid::as_raw(self.id), fstat(&self.pidfd).map_or(0, |it| it.st_ino))
+    }
+
+    /// Returns the name of the process's executable, if this PID namespace can see it.
+    pub fn name(&self) -> Option<String> {
+        let name = std::fs::read_to_string(format!("/proc/{}/comm", self.id?.as_raw_nonzero())).ok()?;
+        Some(name.trim_end().to_owned())
+    }
+
     /// Returns the ID under which the process knows itself, if this PID namespace can see it.
     pub fn own_id(&self) -> Option<u32> {
         let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", self.pidfd.as_raw_fd())).ok()?;

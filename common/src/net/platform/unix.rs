@@ -56,6 +56,12 @@ pub async fn stop_signal(reopen: fn()) {
     }
 }
 
+/// Waits for SIGQUIT, which asks a peer to exit for a restart. Never returns if the handler cannot be installed.
+pub async fn restart_signal() {
+    let Ok(mut quit) = signal(SignalKind::quit()) else { return std::future::pending().await };
+    quit.recv().await;
+}
+
 /// Waits until the controlling terminal is gone. Never returns if there is none, or under `nohup`.
 async fn hang_up(reopen: fn()) {
     // Check first, because installing the handler clears the ignored state.

@@ -30,6 +30,11 @@ pub fn survive_file_size_limit() -> io::Result<()> {
     Ok(())
 }
 
+/// Never returns, because only Linux lets a peer inherit work.
+pub async fn restart_signal() {
+    std::future::pending().await
+}
+
 /// Waits for Ctrl-C, Ctrl-Break, a closed console or a shutdown, which replace SIGTERM for a graceful stop. Never returns
 /// if the handlers cannot be installed.
 pub async fn stop_signal(_reopen: fn()) {

@@ -194,6 +194,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Backup(_)
         | SessionMessage::Lease(_)
         | SessionMessage::Holder(_)
+        | SessionMessage::Program(_)
         | SessionMessage::Status(_) => Vec::new(),
     }
 }

@@ -2,8 +2,8 @@
 
 use super::history::HistoryMessage;
 use super::{
-    ExitMessage, HolderMessage, OperatorMessage, ProblemMessage, Relay, RenewalMessage, SessionMessage,
-    SilenceMessage, StateMessage, TokenRecordMessage, TransferMessage,
+    ExitMessage, HolderMessage, OperatorMessage, ProblemMessage, ProgramMessage, Relay, RenewalMessage,
+    SessionMessage, SilenceMessage, StateMessage, TokenRecordMessage, TransferMessage,
 };
 
 /// The direction of a [`SessionMessage`]. A message that both ends send has the class under which a seed receives it.
@@ -49,6 +49,7 @@ impl SessionMessage {
             | SessionMessage::Own(_)
             | SessionMessage::Broadcast { .. }
             | SessionMessage::Confirm(_)
+            | SessionMessage::Program(ProgramMessage::InheritanceRequest(_))
             | SessionMessage::Revoke(_)
             | SessionMessage::Exit(ExitMessage::WitnessRequest(_))
             | SessionMessage::Renewal(RenewalMessage::Present(_))
@@ -70,6 +71,7 @@ impl SessionMessage {
             | SessionMessage::Problems(ProblemMessage::Request)
             | SessionMessage::Silence(SilenceMessage::TolerancesRequest(None))
             | SessionMessage::Holder(HolderMessage::ListRequest)
+            | SessionMessage::Program(ProgramMessage::WaitingRequest(_))
             | SessionMessage::History(HistoryMessage::Request(_)) => Class::ToSeed(RateLimit::Listings),
 
             SessionMessage::Open { .. }
@@ -123,6 +125,7 @@ impl SessionMessage {
             | SessionMessage::Lease(_)
             | SessionMessage::ClusterVersion(_)
             | SessionMessage::Leaders { .. }
+            | SessionMessage::Program(ProgramMessage::Leaders(_) | ProgramMessage::Inheritance(..))
             | SessionMessage::CampaignsUpdated { .. }
             | SessionMessage::CampaignsRefused { .. }
             | SessionMessage::Catalog(_)
@@ -163,6 +166,7 @@ impl SessionMessage {
             | SessionMessage::Silence(SilenceMessage::Tolerances(_))
             | SessionMessage::Problems(ProblemMessage::List(_))
             | SessionMessage::Holder(HolderMessage::List(_))
+            | SessionMessage::Program(ProgramMessage::OfCandidacies(_) | ProgramMessage::Waiting(_))
             | SessionMessage::Operator(
                 OperatorMessage::Permit(_) | OperatorMessage::Drains(_) | OperatorMessage::Queues(_),
             ) => Class::ToObserver,

@@ -2,6 +2,9 @@
 //!
 //! A member signs an *exit statement* in advance, and gives it to a *witness* on its host. The witness keeps it secret
 //! until its kernel proves that the member's process has ended. `docs/internals/design/exits.md` has the rules.
+//!
+//! The programs of a peer can work after its exit, so such a peer signs a *bequest* instead. That lets its successor inherit
+//! their work. It ends the wait for the peer's lease only if the log shows that no program holds any.
 
 use std::fmt;
 use std::str::FromStr;
@@ -30,22 +33,42 @@ pub struct ExitStatement {
 impl ExitStatement {
     /// Returns the statement of `member`, which runs with `key`.
     pub fn new(cluster: ClusterId, member: MemberId, key: &SecretKey) -> Self {
-        let proof = Some(Proof::new(key, signed_text(cluster, member).as_bytes()));
+        Self::signed(RUN_HAS_ENDED, cluster, member, key)
+    }
+
+    /// Returns the bequest of `member`, which runs with `key`. No seed accepts it as an ordinary statement.
+    pub fn bequest(cluster: ClusterId, member: MemberId, key: &SecretKey) -> Self {
+        Self::signed(PEER_HAS_ENDED, cluster, member, key)
+    }
+
+    fn signed(claim: &str, cluster: ClusterId, member: MemberId, key: &SecretKey) -> Self {
+        let proof = Some(Proof::new(key, signed_text(claim, cluster, member).as_bytes()));
         let run_id = key.public().run_id(member.address);
         ExitStatement { cluster, member, run_id, proof, extensions: Extensions::default() }
     }
 
     /// Returns whether the key of the run ID has signed the statement. An insecure cluster accepts an unsigned one.
     pub fn is_authentic(&self, is_secure: bool) -> bool {
-        let text = signed_text(self.cluster, self.member);
-        self.proof
-            .map_or(!is_secure, |it| it.signer(self.member.address, text.as_bytes()) == Some(self.run_id))
+        self.proves(RUN_HAS_ENDED) || !is_secure && self.proof.is_none()
+    }
+
+    /// Returns whether the key of the run ID has signed the statement as a bequest.
+    pub fn is_bequest(&self) -> bool {
+        self.proves(PEER_HAS_ENDED)
+    }
+
+    fn proves(&self, claim: &str) -> bool {
+        let text = signed_text(claim, self.cluster, self.member);
+        self.proof.is_some_and(|it| it.signer(self.member.address, text.as_bytes()) == Some(self.run_id))
     }
 }
 
+const RUN_HAS_ENDED: &str = "this run has ended";
+const PEER_HAS_ENDED: &str = "this peer has ended before its programs";
+
 /// Returns the text that a member signs. It is not binary, because members in other languages build it too.
-fn signed_text(cluster: ClusterId, member: MemberId) -> String {
-    format!("coterie: this run has ended {} {} {}", cluster.to_hex(), member.address, member.incarnation)
+fn signed_text(claim: &str, cluster: ClusterId, member: MemberId) -> String {
+    format!("coterie: {claim} {} {} {}", cluster.to_hex(), member.address, member.incarnation)
 }
 
 /// Formats the statement as one line: `CLUSTER ADDRESS INCARNATION RUN_ID [PROOF]`. The numbers are decimal.
@@ -157,6 +180,14 @@ mod tests {
         ] {
             assert!(!changed.is_authentic(true) && !changed.is_authentic(false), "{changed}");
         }
+    }
+
+    #[test]
+    fn bequest_and_statement_cannot_stand_for_each_other() {
+        let ExitStatement { cluster, member, .. } = statement();
+        let bequest = ExitStatement::bequest(cluster, member, &SecretKey::from_bytes([1; 32]));
+        assert!(bequest.is_bequest() && !bequest.is_authentic(true) && !bequest.is_authentic(false));
+        assert!(!statement().is_bequest() && !ExitStatement { proof: None, ..bequest }.is_bequest());
     }
 
     #[test]

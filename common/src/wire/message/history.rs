@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::extended::Extended;
 use super::{Cause, Revoked, Witness};
 use crate::base::limits::{CLAIM_BYTES_MAX, CLAIMS_MAX, INSTANCE_ID_BYTES_MAX};
 use crate::base::short_line::{is_short_line, short_line};
 use crate::state::pinned::ClaimKind;
-use crate::{Address, Certainty, Epoch, Health, MemberId, PublicKey, Timestamp, Version};
+use crate::{Address, Certainty, Epoch, Health, MemberId, Program, PublicKey, Timestamp, Version};
 
 /// The place of an entry in the log and in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -24,7 +25,7 @@ pub struct Moment {
 }
 
 /// One change, and why it happened.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryEvent {
     /// What has changed.
     pub kind: EventKind,
@@ -34,6 +35,23 @@ pub struct HistoryEvent {
     pub claim: Option<String>,
     /// The credential or the address behind the request.
     pub actor: Option<Box<Actor>>,
+    /// The program that now leads, that owns the shards or that must release them, from cluster version 9.
+    pub program: Option<Box<Program>>,
+}
+
+impl Serialize for HistoryEvent {
+    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        let HistoryEvent { kind, cause, claim, actor, program } = self;
+        (kind, cause, claim, Extended::new(actor.as_ref(), program.as_ref())).serialize(output)
+    }
+}
+
+impl<'de> Deserialize<'de> for HistoryEvent {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        let (kind, cause, claim, last) = Deserialize::deserialize(input)?;
+        let (actor, program) = Extended::into_parts(last);
+        Ok(HistoryEvent { kind, cause, claim, actor, program })
+    }
 }
 
 /// What an event has changed.

@@ -21,6 +21,7 @@ mod class;
 mod compact_change;
 mod evidence;
 mod exit;
+mod extended;
 mod failures;
 pub mod history;
 mod joiner;
@@ -33,6 +34,7 @@ mod mesh;
 mod note;
 mod own_request;
 mod problem;
+mod program;
 mod relay;
 mod renewal;
 mod revocation;
@@ -62,7 +64,7 @@ pub use compact_change::CompactChange;
 pub use evidence::{Evidence, JurorVote, SeedFinding, Stages};
 pub use exit::{ExitMessage, ExitReport, ExitStatement, Witness};
 pub use failures::{Failures, GroupFailures};
-pub use joiner::Joiner;
+pub use joiner::{Heir, Joiner};
 pub use lease::{HolderMessage, Lease};
 pub use link::{Cause, LinkMessage};
 pub use log::{LogHello, LogMessage};
@@ -77,6 +79,7 @@ pub use problem::{
     Affected, IdleShards, LateGrant, MonitorMessage, Observations, Problem, ProblemList, ProblemMessage,
     SeedReport, Severity, Verdicts,
 };
+pub use program::{Inheritance, InheritedWork, ProgramMessage, Waiting};
 pub use relay::Relay;
 pub use renewal::{Renewal, RenewalBallotMessage, RenewalMessage, RenewalVotes};
 pub use revocation::{Revocation, Revoked};

@@ -347,6 +347,8 @@ pub enum SessionMessage {
     // ---- version 9 ----
     /// Both ends: asks for leases, or requests or returns their holders.
     Holder(super::HolderMessage),
+    /// Both ends: names the programs behind peers, or requests or returns a member's inheritance.
+    Program(super::ProgramMessage),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.

@@ -83,6 +83,7 @@ pub(in crate::consul) fn service_of(
         degraded_weight,
         checks: parse_checks_of(&id, &name, given.flatten(), source)?,
         consul: (consul != ConsulFields::default()).then(|| Arc::new(consul)),
+        network: Vec::new(),
     };
     finish(fields)?;
     Ok((id, definition))

@@ -207,7 +207,7 @@ fn leader_name_follows_the_election() {
     for ip in ["10.0.0.1", "10.0.0.2"] {
         let leader = Campaign { member: id(&format!("{ip}:6001")), number: 1, token: 1 };
         let elections = [("Jobs.EU_1".to_owned(), leader)].into();
-        leaders.send_replace(Arc::new(Leaders { epoch: Epoch(1), elections }).into());
+        leaders.send_replace(Arc::new(Leaders::new(Epoch(1), elections)).into());
         assert_eq!(ask(&responder, "jobs.eu_1.leader.coterie", A), (NoError, ip.into()));
     }
     assert_eq!(ask(&responder, "jobs.eu_1.leader.coterie", SRV).1, "1 1 6001 10-0-0-2.addr.coterie.");

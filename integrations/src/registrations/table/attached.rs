@@ -76,6 +76,13 @@ impl Table {
                 "a running process has {id} with another service, address or port; give each instance its own ID"
             )));
         }
+        // A host publishes each port for one container, so clients would never reach the other.
+        if shared.is_some_and(|it| it.network != definition.network) {
+            return Err(Refused(format!(
+                "a process in another network has {id} at this port of the host; register the port that the host \
+                 publishes for this container"
+            )));
+        }
         let mut new = self.build(now, id, definition, |_| is_shared)?;
         if let Some(check) = new.checks.last_mut() {
             check.attached_as = Some(Arc::clone(&new.definition));

@@ -24,6 +24,9 @@ export const describeFault = (name, leader, { isConfirmed, unreachable, blocked 
 /** Returns the `count` and the first `waiting` addresses behind a leader, or null if the seed has not listed the election. */
 export const queueOf = (candidates, name) => (candidates && Object.hasOwn(candidates, name) ? candidates[name] : null);
 
+/** Returns the `label` of a member, after the name of its `program` if a program does the work. */
+export const withProgram = (program, label) => (program ? `${program.name} on ${label}` : label);
+
 export const describeQueue = ({ count }) => (count > 1 ? `${count} candidates wait` : `${count || 'no'} candidate waits`);
 
 export class Elections {

@@ -5,6 +5,7 @@ import { abbreviate, Cluster, escapeControls, isReady, nameOf } from './cluster.
 import { showDegrees } from './degrees.js';
 import { make, the } from './dom.js';
 import { Drawing } from './drawing.js';
+import { withProgram } from './elections.js';
 import { Feeds } from './feeds.js';
 import { showHeadline, showLogin } from './headline.js';
 import { isDown } from './nodes.js';
@@ -173,7 +174,7 @@ const showOverlay = (epoch, members, wasShown) => {
   const scene = { epoch, past: past !== null, peers, seeds, dead, links, lit: marked, left, isSearched: words !== '' };
   drawing.show({ ...scene, fades: wasShown });
   panel.show({ ...scene, isKnown: cluster.hasView || cluster.isEmpty });
-  const labelOf = ({ name, address }) => abbreviate(escapeControls(name || address));
+  const labelOf = ({ name, address, program }) => withProgram(program, abbreviate(escapeControls(name || address)));
   const isHidden = past !== null || !isPolled();
   const [blocked, stopped] = [blockedElections(cluster), stoppedElections(cluster)];
   showOverview({ cluster, feeds }, past !== null);

@@ -2,7 +2,7 @@
 
 import { nameOf } from './cluster.js';
 import { make } from './dom.js';
-import { describeFault, describeQueue, queueOf, STOPPED } from './elections.js';
+import { describeFault, describeQueue, queueOf, STOPPED, withProgram } from './elections.js';
 import { showHistory } from './history.js';
 import { showListing } from './listing.js';
 import { blockedElections, stoppedElections, unreachableMembers } from './outages.js';
@@ -18,7 +18,7 @@ const listElections = ({ cluster, isConfirmed }) => {
     const election = { key: name, name, leader, member: leader && cluster.find(leader) };
     if (!leader) return { ...election, ...(stopped.includes(name) ? { state: 'unhealthy', text: STOPPED } : { state: 'removed', text: 'no leader' }) };
     const fault = describeFault(name, leader, faults);
-    return { ...election, state: fault ? 'unhealthy' : 'healthy', text: `${nameOf(election.member)} ${fault ?? 'leads'}` };
+    return { ...election, state: fault ? 'unhealthy' : 'healthy', text: `${withProgram(leader.program, nameOf(election.member))} ${fault ?? 'leads'}` };
   });
 };
 
@@ -32,9 +32,10 @@ const summarize = (elections) => {
 const showQueue = (name, { seeds, members }) => {
   const queue = queueOf(seeds?.candidates, name);
   if (!queue) return null;
-  const { count, waiting } = queue;
+  const { count, waiting, candidates } = queue;
   return make('span', {}, describeQueue(queue),
-    ...waiting.flatMap((address, index) => [index === 0 ? ': ' : ', ', linkToMember(members.get(address) ?? { address })]),
+    ...waiting.flatMap((address, index) => [index === 0 ? ': ' : ', ', withProgram(candidates?.[index].program, ''),
+      linkToMember(members.get(address) ?? { address })]),
     count > waiting.length ? ` and ${count - waiting.length} more` : null);
 };
 
@@ -69,6 +70,7 @@ export const electionView = (context, name) => {
   const tags = pairsOf(member?.tags);
   const facts = leader && showFacts({
     Leader: make('span', {}, link(hrefOf(['members', leader.address]), leader.address), `, incarnation ${leader.incarnation}`),
+    Program: leader.program && make('span', {}, [leader.program.name, leader.program.address].filter(Boolean).join(' at ')),
     'Fencing token': make('span', {}, `${leader.token}`),
     Candidates: showQueue(name, context.cluster),
     'Tags of the leader': tags.length > 0 && showLabels(tags, true),

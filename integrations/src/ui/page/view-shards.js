@@ -2,6 +2,7 @@
 
 import { abbreviate, nameOf } from './cluster.js';
 import { make } from './dom.js';
+import { withProgram } from './elections.js';
 import { showHistory } from './history.js';
 import { compareNames, groupBy, groupOf, matcherOf, showListing } from './listing.js';
 import { counted, linkToMember, marked, note, pairsOf, showLabels } from './parts.js';
@@ -26,7 +27,7 @@ const describeCandidate = ({ unreachable, hanging, failing, withdrawing, releasi
 
 const candidatesOf = (group, { cluster, isConfirmed }) => group.candidates.map((candidate) => {
   const member = cluster.find(candidate);
-  return { ...candidate, ...describeCandidate(candidate, isConfirmed), group, member, key: keyOf(candidate), name: nameOf(member) };
+  return { ...candidate, ...describeCandidate(candidate, isConfirmed), group, member, key: keyOf(candidate), name: withProgram(candidate.program, nameOf(member)) };
 });
 
 const textsOf = ({ name, address, text, member }) => [name, address, text, ...pairsOf(member?.tags)];
@@ -89,7 +90,7 @@ const mapOf = (owners, candidates, colourOf, selected, { cluster, route }) => {
   const describe = (shard) => {
     const { owner } = owners[shard];
     if (!owner) return `shard ${shard} has no owner`;
-    return `shard ${shard}: ${nameOf(cluster.find(owner))}, fencing token ${owner.token}${owner.releasing ? ', must be released' : ''}`;
+    return `shard ${shard}: ${withProgram(owner.program, nameOf(cluster.find(owner)))}, fencing token ${owner.token}${owner.releasing ? ', must be released' : ''}`;
   };
   return { cells, describe, selected: cells[selected] ? selected : null };
 };
@@ -122,7 +123,7 @@ export const shardGroupView = (context, name) => {
     summarize,
     textsOf,
     cellsOf: (candidate) => [
-      [make('i', { className: `swatch owner-${colourOf(candidate)}` }), linkToMember(candidate.member)],
+      [make('i', { className: `swatch owner-${colourOf(candidate)}` }), withProgram(candidate.program, ''), linkToMember(candidate.member)],
       countedShards(candidate.owned),
       marked(candidate.state, candidate.text),
       showLabels(pairsOf(candidate.member.tags)),

@@ -5,18 +5,21 @@ use coterie_common::health::warnings::CANNOT_LEAD;
 use coterie_common::wire::message::OwnAction;
 
 use crate::core::Peer;
-use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason};
+use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason, Participation};
 
 impl Peer {
     /// Starts a campaign, unless this peer is leaving or its scope does not allow the election.
-    pub(super) fn campaign(&mut self, id: CampaignId, election: String) {
+    pub(super) fn campaign(&mut self, id: CampaignId, election: String, program: Option<Participation>) {
         if self.membership.is_leaving() || self.membership.is_stopped() {
             self.cx.emit(Effect::Campaign(id, CampaignState::Lost(LossReason::Left)));
-        } else if let Some(rejection) = self.refuse_by_scope(|scope| scope.check_election(&election)) {
+        } else if let Some(rejection) = self
+            .refuse_by_scope(|scope| scope.check_election(&election))
+            .or_else(|| self.refuse_early_claim(program.as_ref()))
+        {
             self.cx.emit(Effect::Campaign(id, CampaignState::Rejected(rejection)));
         } else {
             self.seeds.want_lease(&mut self.cx);
-            self.elections.campaign(&mut self.cx, id, election);
+            self.elections.campaign(&mut self.cx, self.membership.id(), id, election, program);
         }
     }
 
@@ -26,12 +29,14 @@ impl Peer {
         if self.seeds.active_until().is_some_and(|until| self.cx.now >= until) {
             self.elections.interrupt(&mut self.cx, LossReason::LeaseLapsed);
             self.shard_groups.interrupt(&mut self.cx, LossReason::LeaseLapsed);
+            self.succession.record_lease(false);
         }
     }
 
     /// Updates which campaigns lead, and sends the set of campaigns if it is due.
     pub(super) fn poll_elections(&mut self) {
         self.elections.poll_pauses(&mut self.cx);
+        self.elections.set_describing(self.describes_work());
         let has_lease = self.seeds.active_until().is_some();
         self.elections.record_lease_end(self.cx.now, self.seeds.active_until());
         let is_blocked = !has_lease && self.elections.has_campaigns();
@@ -40,14 +45,15 @@ impl Peer {
         let Some(me) = me else { return };
         self.elections.poll_leadership(&mut self.cx, me, has_lease);
         // A candidate without a lease could not lead, and would hold up those behind it.
-        if has_lease {
-            self.elections.submit(self.cx.now);
+        if has_lease && !self.succession.is_pending() {
+            self.elections.submit(&self.cx);
         }
         if let Some(seeds) = self.recipients()
             && let Some((attempt, update)) = self.elections.poll_update(self.cx.now, me)
         {
-            let action = OwnAction::campaigns(update, self.elections.failed());
-            self.send_own_request(&seeds, attempt, action, self.elections.claims());
+            let action = OwnAction::campaigns(update, self.elections.failed(&self.cx));
+            let participants = self.participants(|peer| peer.elections.participants());
+            self.send_work(&seeds, attempt, action, self.elections.claims(), participants);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coterie_common::base::limits::LEASE_RANGE;
 use coterie_common::history::Claims;
 use coterie_common::wire::message::{
     CloseReason, ContentDigest, Credentials, OwnAction, Registration, SessionMessage, TransferMessage,
@@ -90,6 +91,7 @@ impl Peer {
         let cluster = self.seeds.cluster_of(seed);
         let Some(cluster) = cluster else { panic!("the admitting seed has not named its cluster") };
         self.membership.handle_admission(self.cx.now, cluster, incarnation);
+        self.succession.handle_admission(MemberId { address: self.cx.me, incarnation });
         self.saved_view = None;
         self.token.handle_admission(&mut self.cx);
         self.adopt_scope(scope);
@@ -258,8 +260,11 @@ impl Peer {
             seed,
             Message::Session(SessionMessage::Transfer(TransferMessage::Hold)),
         );
-        let register = SessionMessage::Register(self.membership.joiner(self.token.for_registration()));
-        self.seeds.send(&mut self.cx, seed, Message::Session(register));
+        let mut joiner = self.membership.joiner(self.token.for_registration());
+        if self.seeds.is_ninth(&self.cx, seed) {
+            joiner.heir = self.succession.request(self.cx.config.lease.unwrap_or(*LEASE_RANGE.end()));
+        }
+        self.seeds.send(&mut self.cx, seed, Message::Session(SessionMessage::Register(joiner)));
     }
 
     /// Appends to `text` the known reasons that the seeds are unavailable.

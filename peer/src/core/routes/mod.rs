@@ -20,6 +20,7 @@ mod scope;
 mod seeds;
 mod services;
 mod shard_groups;
+mod succession;
 mod token;
 mod tolerance;
 
@@ -131,7 +132,8 @@ impl Peer {
                 self.elections.pause(self.advertisement.with_drain_cause("an operator has drained it"));
             }
             Input::PauseCampaigns => {}
-            Input::Campaign(id, election) => self.campaign(id, election),
+            Input::Campaign(id, election) => self.campaign(id, election, None),
+            Input::ProgramCampaign(id, election, program) => self.campaign(id, election, Some(*program)),
             Input::Resign(id) => self.elections.resign(&mut self.cx, id),
             Input::LeaderFailed(id) => self.elections.handle_work_failed(&mut self.cx, id),
             Input::FailCampaign(id) => self.elections.fail(&mut self.cx, id),
@@ -141,7 +143,9 @@ impl Peer {
             Input::Subscribe(topic) => self.topics.acquire(topic),
             Input::Unsubscribe(topic) => self.topics.release(&topic),
             Input::Candidacy(id, request) => match request {
-                CandidacyRequest::Join { group, shards } => self.join_shard_group(id, group, shards),
+                CandidacyRequest::Join { group, shards, program } => {
+                    self.join_shard_group(id, group, shards, program.map(|it| *it));
+                }
                 CandidacyRequest::Taken(shards) => self.shard_groups.handle_taken(self.cx.now, id, &shards),
                 CandidacyRequest::Release(shards) => {
                     self.shard_groups.release(&mut self.cx, id, &shards, false);
@@ -159,13 +163,19 @@ impl Peer {
             Input::ExitProved(report) => self.handle_exit_proved(*report),
             Input::PingSeeds => self.seeds.ping_now(),
             Input::Stop => self.handle_stop(),
+            Input::Restart => self.handle_restart(),
         }
     }
 
     /// Does all due work. Runs after every input. Membership and a hand-over go first, because they may stop the peer.
     pub(super) fn poll(&mut self) {
-        for poll in [Self::poll_membership, Self::poll_tolerance, Self::poll_topics, Self::poll_shard_groups]
-        {
+        for poll in [
+            Self::poll_membership,
+            Self::poll_succession,
+            Self::poll_tolerance,
+            Self::poll_topics,
+            Self::poll_shard_groups,
+        ] {
             poll(self);
             if self.membership.is_stopped() {
                 return;

@@ -1,6 +1,7 @@
 //! Connects the subscriptions and the records that this peer owns to the sessions.
 
 use coterie_common::history::Claims;
+use coterie_common::state::program::Participants;
 use coterie_common::state::record::{RecordAnswer, RecordKind};
 use coterie_common::wire::message::{OwnAction, OwnRequest, SessionMessage};
 use coterie_common::{Instant, MemberId, Message};
@@ -28,11 +29,28 @@ impl Peer {
         action: OwnAction,
         claims: Claims,
     ) {
+        self.send_work(seeds, attempt, action, claims, None);
+    }
+
+    /// Like `send_own_request`, with those who do the work that `action` lists.
+    pub(super) fn send_work(
+        &mut self,
+        seeds: &[SeedSlot],
+        attempt: usize,
+        action: OwnAction,
+        claims: Claims,
+        participants: Option<Box<Participants>>,
+    ) {
         // An earlier copy may still be on its way. The caller repeats the attempt.
         if attempt > 0 && seeds.iter().any(|seed| self.seeds.is_uploading(self.cx.now, *seed)) {
             return;
         }
-        let request = SessionMessage::Own(OwnRequest::with_claims(self.membership.key(), action, claims));
+        let request = SessionMessage::Own(OwnRequest::with_participants(
+            self.membership.key(),
+            action,
+            claims,
+            participants,
+        ));
         for seed in seeds.iter().cycle().skip(attempt).take(seeds.len().min(2)) {
             self.seeds.send(&mut self.cx, *seed, Message::Session(request.clone()));
         }

@@ -4,7 +4,7 @@
 //! arrive late, so each is compared with the view's epoch.
 
 use coterie_common::wire::message::{
-    Class, CloseReason, CompactChange, Relay, SessionMessage, SilenceMessage, TransferMessage,
+    Class, CloseReason, CompactChange, ProgramMessage, Relay, SessionMessage, SilenceMessage, TransferMessage,
 };
 use coterie_common::wire::transfer::PROGRESS_NONCE;
 use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message};
@@ -179,6 +179,15 @@ impl Peer {
                 self.advertisement.sender.handle_rejected(self.cx.now, sequence, &rejection);
             }
             SessionMessage::Leaders { leaders, .. } => self.handle_leaders(seed, leaders),
+            SessionMessage::Program(ProgramMessage::Leaders(changes)) => {
+                match changes.apply(self.seeds.leaders_of(seed)) {
+                    Some(leaders) => self.handle_leaders(seed, leaders.into()),
+                    None => self.seeds.close(&mut self.cx, seed, "has skipped a change of the leaders"),
+                }
+            }
+            SessionMessage::Program(ProgramMessage::Inheritance(number, answer)) => {
+                self.handle_inheritance(number, answer);
+            }
             SessionMessage::CampaignsUpdated { sequence, result } => {
                 self.elections.handle_answer(&mut self.cx, sequence, result);
             }

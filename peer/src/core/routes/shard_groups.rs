@@ -5,9 +5,11 @@ use std::time::Duration;
 use coterie_common::Instant;
 use coterie_common::health::warnings::CANNOT_OWN_SHARDS;
 use coterie_common::history::Claims;
+use coterie_common::state::record::Topic;
 
 use crate::core::Peer;
-use crate::core::effect::{CandidacyEvent, CandidacyId, Effect};
+use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, Participation};
+use crate::core::shard_groups::OwnCandidacy;
 
 /// How long a leave waits for the commit of a failure, or for an offered admission.
 /// It allows for three attempts, or for a new Raft leader.
@@ -15,14 +17,24 @@ const REPORT_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Peer {
     /// Starts a candidacy, unless this peer is stopping or its scope does not allow the group.
-    pub(super) fn join_shard_group(&mut self, id: CandidacyId, group: String, shards: u32) {
+    pub(super) fn join_shard_group(
+        &mut self,
+        id: CandidacyId,
+        group: String,
+        shards: u32,
+        program: Option<Participation>,
+    ) {
         if self.stop_deadline.is_some() || self.membership.is_leaving() || self.membership.is_stopped() {
             self.cx.emit(Effect::Candidacy(id, CandidacyEvent::Stopped));
-        } else if let Some(rejection) = self.refuse_by_scope(|scope| scope.check_shard_group(&group)) {
+        } else if let Some(rejection) = self
+            .refuse_by_scope(|scope| scope.check_shard_group(&group))
+            .or_else(|| self.refuse_early_claim(program.as_ref()))
+        {
             self.cx.emit(Effect::Candidacy(id, CandidacyEvent::Rejected(rejection)));
         } else {
             self.seeds.want_lease(&mut self.cx);
-            self.shard_groups.join(&mut self.cx, &mut self.topics, id, group, shards);
+            let candidacy = OwnCandidacy::new(id, Topic::shard_group(group), shards, program);
+            self.shard_groups.join(&mut self.cx, &mut self.topics, self.membership.id(), id, candidacy);
         }
     }
 
@@ -36,16 +48,25 @@ impl Peer {
         }
     }
 
+    /// Returns whether a leave would free work that the application or an absent program may still do.
+    fn is_working(&self) -> bool {
+        self.shard_groups.is_working() || self.elections.inherited.is_working()
+    }
+
     fn poll_ready_to_leave(&mut self) -> bool {
-        if self.shard_groups.is_working() {
+        if self.is_working() {
             return false;
         }
         let now = self.cx.now;
         // An offered join is committed, so an exit would count as a death.
         let is_offered = self.membership.is_joining() && self.seeds.is_fetching_admission();
-        let waits_for_seeds = (is_offered || self.has_unreported_failures())
+        let waits_for_seeds = (is_offered || self.has_unreported_failures() || self.has_unknown_work())
             && now < *self.report_deadline.get_or_insert(now + REPORT_TIME_MAX);
         self.gossip.poll_flush(&self.cx, &self.membership, &self.overlay) && !waits_for_seeds
+    }
+
+    fn has_unknown_work(&self) -> bool {
+        self.membership.is_member() && self.succession.is_pending()
     }
 
     /// Returns whether a leave would hide a failure, because the seeds take it as an end on purpose.
@@ -54,6 +75,10 @@ impl Peer {
     }
 
     fn leave(&mut self) {
+        if self.has_unknown_work() {
+            return self
+                .exit_without_leave("the seeds have not listed the work that this peer may have inherited");
+        }
         if self.has_unreported_failures() {
             let timeout = humantime::format_duration(REPORT_TIME_MAX);
             self.cx.warn(format!(
@@ -71,11 +96,9 @@ impl Peer {
     }
 
     /// Exits without a leave, which the seeds would commit at once. They remove the member after its lease instead.
-    fn exit_without_leave(&mut self) {
+    fn exit_without_leave(&mut self, cause: &str) {
         self.stop_deadline = None;
-        let timeout = humantime::format_duration(self.cx.config.hand_over_timeout);
-        self.cx
-            .warn(format!("the application kept shards for {timeout}; exiting without leaving the cluster"));
+        self.cx.warn(format!("{cause}; exiting without leaving the cluster"));
         self.elections.stop(&mut self.cx);
         self.shard_groups.stop(&mut self.cx, &mut self.topics);
         self.finish();
@@ -86,7 +109,13 @@ impl Peer {
         self.shard_groups.poll_lease(&mut self.cx, self.seeds.active_until());
         let me = self.sending_member();
         let hands_over = self.advertisement.is_draining() || self.stop_deadline.is_some();
-        self.shard_groups.poll(&mut self.cx, &mut self.topics, me, hands_over);
+        self.shard_groups.set_describing(self.describes_work());
+        self.shard_groups.poll(
+            &mut self.cx,
+            &mut self.topics,
+            me.filter(|_| !self.succession.is_pending()),
+            hands_over,
+        );
         let is_blocked = self.seeds.active_until().is_none() && self.shard_groups.has_candidacies();
         self.cx.set_warning(
             &CANNOT_OWN_SHARDS,
@@ -97,11 +126,12 @@ impl Peer {
             return self.poll_membership();
         }
         if self.hand_over_deadline().is_some_and(|deadline| self.cx.now >= deadline) {
-            return self.exit_without_leave();
+            let timeout = humantime::format_duration(self.cx.config.hand_over_timeout);
+            return self.exit_without_leave(&format!("the application kept shards for {timeout}"));
         }
         let Some(me) = me.filter(|_| self.cx.now >= self.shard_groups.update_deadline()) else { return };
         if let Some(seeds) = self.recipients()
-            && let Some((attempt, update)) = self.shard_groups.poll_update(self.cx.now, me)
+            && let Some((attempt, update)) = self.shard_groups.poll_update(&self.cx, me)
         {
             let cause = if self.stop_deadline.is_some() {
                 "it is stopping".to_owned()
@@ -111,13 +141,14 @@ impl Peer {
             let mut claims =
                 if hands_over { Claims::single(Claims::MEMBER, &cause) } else { Claims::default() };
             self.shard_groups.add_claims(&mut claims);
-            self.send_own_request(&seeds, attempt, update, claims);
+            let participants = self.participants(|peer| peer.shard_groups.participants());
+            self.send_work(&seeds, attempt, update, claims, participants);
         }
     }
 
     /// Returns until when a stop waits for the shards that the application still has.
     fn hand_over_deadline(&self) -> Option<Instant> {
-        self.stop_deadline.filter(|_| self.shard_groups.is_working())
+        self.stop_deadline.filter(|_| self.is_working())
     }
 
     /// Returns when the record must next be sent, a pause ends, or a stop must continue.

@@ -21,9 +21,16 @@ impl SeedSessions {
         self.slots.get(seed).session.cluster_version >= Some(Version::OLDEST)
     }
 
+    /// Returns whether this peer and the cluster, as `seed` has stated it, are at version 9 or later.
+    pub(crate) fn is_ninth(&self, cx: &Context, seed: SeedSlot) -> bool {
+        self.slots.get(seed).session.cluster_version.min(Some(cx.config.max_version)) >= Some(Version::NINTH)
+    }
+
     /// Records the cluster version that a seed has stated.
     pub(crate) fn set_cluster_version(&mut self, cx: &mut Context, seed: SeedSlot, version: Version) {
         self.slots.get_mut(seed).session.cluster_version = Some(version);
+        let stated = self.open().filter_map(|seed| self.slots.get(seed).session.cluster_version);
+        cx.cluster_version = stated.max().min(Some(cx.config.max_version));
         if self.is_usable(seed) {
             self.slots.get_mut(seed).is_too_old = false;
             self.handle_frame(cx, seed);

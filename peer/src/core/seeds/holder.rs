@@ -26,9 +26,10 @@ impl SeedSessions {
 
     /// Sends the lease request to `seed` and schedules a ping, once per session and only from cluster version 9.
     pub(super) fn request_lease(&mut self, cx: &mut Context, seed: SeedSlot) {
+        let is_ninth = self.is_ninth(cx, seed);
         let slot = self.slots.get_mut(seed);
         if let (Some(time), SessionState::Up { pinged, .. }) = (self.wanted_lease, &mut slot.state)
-            && slot.session.cluster_version.min(Some(cx.config.max_version)) >= Some(Version::NINTH)
+            && is_ninth
             && !std::mem::replace(&mut slot.session.has_requested_lease, true)
         {
             *pinged = None;

@@ -411,6 +411,11 @@ impl SeedSessions {
         self.slots.get_mut(seed).session.leaders = leaders;
     }
 
+    /// Returns the last leaders that `seed` has sent on its session.
+    pub(crate) fn leaders_of(&self, seed: SeedSlot) -> &Leaders {
+        &self.slots.get(seed).session.leaders
+    }
+
     // ---- the registration ----
 
     /// Returns the seed to register with, if a registration is due and a suitable session is open. The attempt then

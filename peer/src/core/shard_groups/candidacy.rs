@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coterie_common::state::program::Participant;
 use coterie_common::state::record::{Topic, TopicState};
-use coterie_common::state::shard_group::{Candidacy, CandidateId};
+use coterie_common::state::shard_group::{Candidacy, CandidateId, check_group};
 use coterie_common::{Backoff, Epoch, EventLine, Instant, MemberId, RejectReason, Rejection};
 
 use crate::core::context::Context;
-use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, LossReason};
+use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, LossReason, Participation};
+use crate::core::inherited::{Inherited, Kept};
 use crate::core::pauses::{Attempt, Pauses};
 
 /// The initial and maximum delay before a refused candidacy is submitted again.
@@ -18,10 +20,11 @@ const REFUSAL_RETRY: (Duration, Duration) = (Duration::from_millis(250), Duratio
 const FAILING_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
-pub(super) struct OwnCandidacy {
+pub(crate) struct OwnCandidacy {
     id: CandidacyId,
     topic: Topic,
     shards: u32,
+    program: Option<Participation>,
     /// Whether the seeds have accepted it under any number.
     has_joined: bool,
     /// Whether the application has withdrawn it.
@@ -78,6 +81,8 @@ struct Submission {
     failed: BTreeSet<u32>,
     /// Whether releases of this candidacy took the last room in the last update, so that others may wait.
     has_filled_update: bool,
+    /// Whether this peer's predecessor has submitted it.
+    is_inherited: bool,
 }
 
 /// The result of comparing a candidacy with its group's topic.
@@ -91,11 +96,12 @@ pub(super) enum TableOutcome {
 }
 
 impl OwnCandidacy {
-    pub(super) fn new(id: CandidacyId, topic: Topic, shards: u32) -> Self {
+    pub(crate) fn new(id: CandidacyId, topic: Topic, shards: u32, program: Option<Participation>) -> Self {
         OwnCandidacy {
             id,
             topic,
             shards,
+            program,
             has_joined: false,
             is_ending: false,
             submitted: None,
@@ -104,6 +110,47 @@ impl OwnCandidacy {
             next_log_at: Instant::START,
             refusal: None,
         }
+    }
+
+    pub(super) fn check(&self) -> Result<(), Rejection> {
+        check_group(&self.topic.name, self.shards)
+    }
+
+    pub(super) fn participant(&self) -> Option<&Participant> {
+        self.program.as_ref().map(|it| &it.participant)
+    }
+
+    /// Takes the number of its program's inherited candidacy, and releases the shards on which the program no longer works.
+    /// Returns when the predecessor's renewals end, if there is such a candidacy.
+    pub(super) fn reclaim(&mut self, inherited: &mut Inherited) -> Result<Option<Instant>, Rejection> {
+        let Some(program) = &self.program else { return Ok(None) };
+        let Some(Kept { work, until }) = inherited.take(&self.topic.name, self.shards, program)? else {
+            return Ok(None);
+        };
+        let (number, is_withdrawing, released) =
+            (work.number, work.is_withdrawing, work.holdings.into_iter().collect());
+        self.submitted = Some(Submission {
+            number,
+            is_withdrawing,
+            released,
+            is_inherited: true,
+            ..Submission::default()
+        });
+        Ok(Some(until))
+    }
+
+    /// Holds the shards that a successful [`reclaim`](Self::reclaim) has found, and on which the program still works.
+    pub(super) fn announce_reclaimed(&mut self, cx: &mut Context, member: MemberId) {
+        let (Some(program), Some(submission)) = (&mut self.program, &mut self.submitted) else { return };
+        let shards = std::mem::take(&mut program.running);
+        for &(shard, token) in &shards {
+            submission.released.remove(&shard);
+            submission.held.insert(shard, Held { token, attempt: Attempt::at(cx.now) });
+        }
+        if !shards.is_empty() {
+            cx.emit(Effect::Candidacy(self.id, CandidacyEvent::Reclaimed { member, shards }));
+        }
+        self.announce_join(cx);
     }
 
     pub(super) fn topic(&self) -> &Topic {
@@ -340,7 +387,9 @@ impl OwnCandidacy {
         let (Some(submission), Some(table)) = (&mut self.submitted, state.shard_table()) else {
             return TableOutcome::Consistent;
         };
-        if std::mem::replace(&mut submission.followed, state.epoch) == state.epoch {
+        // An earlier state names the predecessor of a reclaimed shard.
+        let is_earlier = submission.is_inherited && state.epoch.0 < me.incarnation.0;
+        if is_earlier || std::mem::replace(&mut submission.followed, state.epoch) == state.epoch {
             return TableOutcome::Consistent;
         }
         let own = CandidateId { member: me, number: submission.number };

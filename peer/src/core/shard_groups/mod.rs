@@ -20,19 +20,23 @@ use coterie_common::base::limits::{
 };
 use coterie_common::health::warnings::{CANDIDACY_REFUSED, RELEASE_HANGS, SHARD_FAILING, WORKER_FAILING};
 use coterie_common::history::Claims;
-use coterie_common::state::record::{Record, Refusals, Topic};
-use coterie_common::state::shard_group::{FailingCandidacies, ShardTable, check_group};
+use coterie_common::state::program::Participants;
+use coterie_common::state::record::{Record, Refusals};
+use coterie_common::state::shard_group::{Candidacy, FailingCandidacies, ShardTable};
 use coterie_common::wire::message::OwnAction;
 use coterie_common::{EventLine, Instant, MemberId, RejectReason, Rejection};
 
 use crate::core::context::Context;
 use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, LossReason};
 use crate::core::failed_numbers::FailedNumbers;
+use crate::core::inherited::{Inherited, NOT_RECLAIMED};
 use crate::core::lost_work::LostWork;
 use crate::core::pauses::{Attempt, Pauses};
 use crate::core::record_sender::{Contents, RecordSender};
 use crate::core::topics::Topics;
-use candidacy::{OwnCandidacy, TableOutcome};
+use candidacy::TableOutcome;
+
+pub(crate) use candidacy::OwnCandidacy;
 
 /// This peer's part in the shard groups.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +44,11 @@ pub(crate) struct ShardGroups {
     candidacies: BTreeMap<CandidacyId, OwnCandidacy>,
     /// The withdrawn candidacies that the seeds may still hold, each with the first update that omits it.
     ending: BTreeMap<CandidacyId, u64>,
+    pub(crate) inherited: Inherited,
+    /// The groups of the inherited candidacies that no program has reclaimed, until the seeds confirm their end.
+    unclaimed: BTreeMap<u64, String>,
+    /// Whether the updates name their participants.
+    is_describing: bool,
     /// The lost shards and their tokens that the application has not released.
     lost: LostWork<(CandidacyId, u32, u64)>,
     failed: FailedNumbers<CANDIDACIES_PER_MEMBER_MAX>,
@@ -64,7 +73,9 @@ impl ShardGroups {
 
     /// Returns whether the application may still work on a shard.
     pub(crate) fn is_working(&self) -> bool {
-        self.lost.deadline().is_some() || self.candidacies.values().any(|candidacy| candidacy.held() > 0)
+        self.lost.deadline().is_some()
+            || self.inherited.is_working()
+            || self.candidacies.values().any(|candidacy| candidacy.held() > 0)
     }
 
     /// Returns whether a candidacy declines a shard, or the seeds have not confirmed the end of a failed one.
@@ -75,29 +86,76 @@ impl ShardGroups {
 
     // ---- the application ----
 
-    /// Starts a candidacy, or rejects it if it is invalid or this peer has too many.
+    /// Starts a candidacy of the member `me`, or rejects it if it is invalid or this peer has too many.
     pub(crate) fn join(
         &mut self,
         cx: &mut Context,
         topics: &mut Topics,
+        me: Option<MemberId>,
         id: CandidacyId,
-        group: String,
-        shards: u32,
+        mut candidacy: OwnCandidacy,
     ) {
-        let rejection = if let Err(rejection) = check_group(&group, shards) {
-            rejection
-        } else if self.candidacies.len() >= CANDIDACIES_PER_MEMBER_MAX {
-            let detail = format!(
-                "this member already has the maximum of {CANDIDACIES_PER_MEMBER_MAX} candidacies in shard groups"
-            );
-            Rejection::new(RejectReason::Limit, detail)
-        } else {
-            let topic = Topic::shard_group(group);
-            topics.acquire(topic.clone());
-            let before = self.candidacies.insert(id, OwnCandidacy::new(id, topic, shards));
-            return assert!(before.is_none(), "the shell reused {id:?}");
+        let limit = cx.accepted_candidates(CANDIDACIES_PER_MEMBER_MAX);
+        let rejection = match candidacy.check().and_then(|()| self.reclaim(&mut candidacy)) {
+            Err(rejection) => rejection,
+            Ok(())
+                if candidacy.number().is_none()
+                    && self.candidacies.len() + self.inherited.iter().len() >= limit =>
+            {
+                let detail =
+                    format!("this member already has the maximum of {limit} candidacies in shard groups");
+                Rejection::new(RejectReason::Limit, detail)
+            }
+            Ok(()) => {
+                topics.acquire(candidacy.topic().clone());
+                me.into_iter().for_each(|me| candidacy.announce_reclaimed(cx, me));
+                return assert!(self.candidacies.insert(id, candidacy).is_none(), "the shell reused {id:?}");
+            }
         };
         cx.emit(Effect::Candidacy(id, CandidacyEvent::Rejected(rejection)));
+    }
+
+    /// Gives a new candidacy the inherited one of its program, if there is one.
+    fn reclaim(&mut self, candidacy: &mut OwnCandidacy) -> Result<(), Rejection> {
+        if let Some(until) = candidacy.reclaim(&mut self.inherited)? {
+            self.lost.record_inherited_renewal(until);
+            self.sender.mark_changed();
+        }
+        Ok(())
+    }
+
+    /// Adopts the candidacies of this peer's predecessor. The programs that have already returned without work get theirs.
+    pub(crate) fn inherit(&mut self, inherited: Inherited) {
+        self.last_number = self.last_number.max(inherited.last_number());
+        self.inherited = inherited;
+        let mut candidacies = std::mem::take(&mut self.candidacies);
+        candidacies.values_mut().for_each(|candidacy| drop(self.reclaim(candidacy)));
+        self.candidacies = candidacies;
+    }
+
+    /// Ends the inherited candidacies that no program has reclaimed in time.
+    pub(crate) fn poll_inherited(&mut self, now: Instant) {
+        for work in self.inherited.take_expired(now) {
+            self.sender.mark_changed();
+            if !work.holdings.is_empty() {
+                self.failed.insert(work.number, self.sender.next_sequence());
+                self.unclaimed.insert(work.number, work.name);
+            }
+        }
+    }
+
+    /// Sets whether the updates name their participants.
+    pub(crate) fn set_describing(&mut self, is_describing: bool) {
+        let begins = !std::mem::replace(&mut self.is_describing, is_describing) && is_describing;
+        if begins && self.candidacies.values().any(|it| it.number().is_some()) {
+            self.sender.mark_changed();
+        }
+    }
+
+    pub(crate) fn participants(&self) -> Participants {
+        let by_number =
+            self.candidacies.values().filter_map(|it| Some((it.number()?, it.participant().cloned())));
+        Participants { by_number: by_number.collect(), ..Participants::default() }
     }
 
     /// Ends a candidacy once the application has released its shards.
@@ -116,6 +174,8 @@ impl ShardGroups {
     pub(crate) fn add_claims(&mut self, claims: &mut Claims) {
         self.claims.retain(|id, _| self.candidacies.contains_key(id) || self.ending.contains_key(id));
         self.claims.values().for_each(|(group, text)| claims.set(group, text));
+        self.unclaimed.retain(|number, _| self.failed.contains(*number));
+        self.unclaimed.values().for_each(|group| claims.set(group, NOT_RECLAIMED));
         for candidacy in self.candidacies.values().filter(|it| it.releases_failed_work()) {
             claims.set(&candidacy.topic().name, Claims::WORK_FAILED);
         }
@@ -232,6 +292,7 @@ impl ShardGroups {
 
     /// Loses every shard, and withdraws the candidacies until they can be submitted again.
     pub(crate) fn interrupt(&mut self, cx: &mut Context, reason: LossReason) {
+        self.inherited.forbid_claims();
         for (id, candidacy) in self.candidacies.iter_mut().filter(|(_, it)| it.number().is_some()) {
             self.sender.mark_changed();
             if let Some(number) = candidacy.number().filter(|_| !candidacy.is_ending_on_purpose()) {
@@ -285,11 +346,14 @@ impl ShardGroups {
         let has_lease = self.lost.has_lease();
         self.pauses.poll(cx.now);
         let mut is_dispossessed = false;
+        let listed = self.candidacies.values().filter(|it| it.number().is_some()).count()
+            + self.inherited.iter().len();
+        let mut room = cx.listed_candidates(CANDIDACIES_PER_MEMBER_MAX).saturating_sub(listed);
         for candidacy in self.candidacies.values_mut() {
             let mut is_changed = candidacy.poll_hand_over(cx, hands_over);
             count_end(cx, &mut self.pauses, candidacy);
             if let Some((number, has_failed)) = candidacy.finish_hand_over() {
-                is_changed = true;
+                (is_changed, room) = (true, room + 1);
                 if has_failed && me.is_some() {
                     self.failed.insert(number, self.sender.next_sequence());
                     self.pauses.handle_handed_over(&candidacy.topic().name, cx.now);
@@ -313,7 +377,8 @@ impl ShardGroups {
                 !candidacy.has_joined()
                     && self.pauses.delays(&candidacy.topic().name, cx.now, || table.is_some_and(has_vacancy))
             };
-            if may_submit && candidacy.wants_number() && !is_delayed() {
+            if may_submit && candidacy.wants_number() && room > 0 && !is_delayed() {
+                room -= 1;
                 self.last_number += 1;
                 candidacy.submit(self.last_number, self.sender.next_sequence());
                 is_changed = true;
@@ -368,19 +433,29 @@ impl ShardGroups {
 
     /// Returns the attempt number and the update of `member`, if one is due. Call it from `update_deadline` on.
     #[must_use]
-    pub(crate) fn poll_update(&mut self, now: Instant, member: MemberId) -> Option<(usize, OwnAction)> {
+    pub(crate) fn poll_update(&mut self, cx: &Context, member: MemberId) -> Option<(usize, OwnAction)> {
         let mut current = || {
             let mut room = RELEASES_PER_UPDATE_MAX;
             let mut listed: Vec<_> =
                 self.candidacies.values_mut().filter_map(|it| it.list(&mut room)).collect();
+            listed.extend(self.inherited.iter().map(|it| Candidacy {
+                number: it.number,
+                group: it.name.clone(),
+                shards: it.shards,
+                is_withdrawing: it.is_withdrawing,
+                released: Vec::new(),
+            }));
             listed.sort_by_key(|candidacy| candidacy.number);
-            let (declined, failed) = (declined_shards(&self.candidacies), self.failed.to_vec());
+            let (declined, failed) = (
+                declined_shards(&self.candidacies),
+                self.failed.to_vec(cx.listed_candidates(CANDIDACIES_PER_MEMBER_MAX)),
+            );
             if declined.is_empty() && failed.is_empty() {
                 return Record::ShardGroups(listed);
             }
             Record::FailingShardGroups(Box::new(FailingCandidacies { candidacies: listed, declined, failed }))
         };
-        self.sender.poll_update(now, member, |(), header| (header.with(current()), Contents::default()))
+        self.sender.poll_update(cx.now, member, |(), header| (header.with(current()), Contents::default()))
     }
 
     /// Returns when the application must have stopped working on the lost shards, if there are any.

@@ -13,12 +13,12 @@ use tokio::time::sleep;
 
 use super::activity::ActiveUntil;
 use super::dropped::Dropped;
-use crate::core::{CampaignId, CampaignState, Input, LossReason};
+use crate::core::{CampaignId, CampaignState, Input, LossReason, Participation};
 
 /// A request from a handle. The queue has no bound, because `drop` cannot wait. Each handle sends only a few.
 #[derive(Debug)]
 enum Request {
-    Start(CampaignId, String, Published),
+    Start(CampaignId, String, Option<Box<Participation>>, Published),
     LeaseExpired(CampaignId),
     Lease,
     Resign(CampaignId),
@@ -61,21 +61,32 @@ impl Elections {
 
     /// Starts a campaign in `election`. Dropping the result resigns.
     pub fn campaign(&self, election: String) -> CampaignHandle {
-        self.start(election, false)
+        self.start(election, false, None)
     }
 
     /// Like [`campaign`](Self::campaign), but a drained leader has no time limit. The caller must resign.
     pub fn campaign_handling_drain(&self, election: String) -> CampaignHandle {
-        self.start(election, true)
+        self.start(election, true, None)
     }
 
-    fn start(&self, election: String, handles_drain: bool) -> CampaignHandle {
+    /// Like [`campaign_handling_drain`](Self::campaign_handling_drain), for a program.
+    #[cfg(feature = "cli")]
+    pub(crate) fn campaign_for(&self, election: String, program: Participation) -> CampaignHandle {
+        self.start(election, true, Some(Box::new(program)))
+    }
+
+    fn start(
+        &self,
+        election: String,
+        handles_drain: bool,
+        program: Option<Box<Participation>>,
+    ) -> CampaignHandle {
         let id = CampaignId(self.last_id.fetch_add(1, Ordering::Relaxed));
         let (sender, state) = watch::channel(CampaignState::Waiting);
         // If the peer has stopped, the sender is dropped and the handle sees that.
         let published = Published { state: sender, is_drained: Arc::default(), handles_drain };
         let is_drained = Arc::clone(&published.is_drained);
-        let _ = self.requests.send(Request::Start(id, election, published));
+        let _ = self.requests.send(Request::Start(id, election, program, published));
         let requests = self.requests.clone();
         CampaignHandle {
             id,
@@ -306,7 +317,7 @@ impl CampaignTable {
     fn handle_request(&mut self, request: Request) -> Option<Input> {
         // A program can start and cancel campaigns faster than the core handles them.
         match &request {
-            Request::Start(id, _, published) if published.state.is_closed() => {
+            Request::Start(id, .., published) if published.state.is_closed() => {
                 self.skipped.insert(*id);
                 return None;
             }
@@ -324,9 +335,12 @@ impl CampaignTable {
             self.states.get(&id).inspect(|published| published.state.send_modify(|_| {}));
         }
         Some(match request {
-            Request::Start(id, election, state) => {
+            Request::Start(id, election, program, state) => {
                 self.states.insert(id, state);
-                Input::Campaign(id, election)
+                match program {
+                    Some(program) => Input::ProgramCampaign(id, election, program),
+                    None => Input::Campaign(id, election),
+                }
             }
             Request::LeaseExpired(id) => Input::LeaseExpired(id),
             Request::Lease => Input::RequestLease,

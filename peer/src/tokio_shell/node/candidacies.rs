@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use coterie_common::Rejection;
 use coterie_common::base::clock::time_including_suspend;
+use coterie_common::{MemberId, Rejection};
 use tokio::sync::{mpsc, watch};
 
 use super::activity::ActiveUntil;
 use super::dropped::Dropped;
 use super::shard_handle::{Requests, ShardHandle, ShardState};
-use crate::core::{CandidacyEvent, CandidacyId, CandidacyRequest, Input};
+use crate::core::{CandidacyEvent, CandidacyId, CandidacyRequest, Input, Participation};
 
 /// The core counts a shorter wait of a shard as work, which saves an input for each shard that is taken at once.
 const REPORTED_WAIT: Duration = Duration::from_millis(100);
@@ -38,6 +38,8 @@ pub enum CandidacyState {
 struct Offers {
     /// Each has the time of its grant.
     shards: BTreeMap<u32, (ShardHandle, Duration)>,
+    /// The shards on which a program already works. Only their taker may drop them, because that releases them.
+    reclaimed: Vec<ShardHandle>,
     is_closed: bool,
     /// Whether the next withdrawal is only the drop of an accepted candidacy's handle.
     is_dropped: bool,
@@ -60,6 +62,34 @@ struct Published {
 }
 
 impl Published {
+    /// Returns a handle to each of `shards`, and publishes their states from now on.
+    fn handles(
+        &mut self,
+        candidacy: CandidacyId,
+        member: MemberId,
+        shards: Vec<(u32, u64)>,
+        lease: &ActiveUntil,
+        requests: &Requests,
+    ) -> Vec<ShardHandle> {
+        let handle = |(index, token)| {
+            let (sender, state) = watch::channel(ShardState::Owned);
+            self.shards.insert(index, (token, sender));
+            ShardHandle {
+                candidacy,
+                index,
+                token,
+                member,
+                lease: lease.clone(),
+                has_lapsed: AtomicBool::new(false),
+                has_failed: AtomicBool::new(false),
+                is_released: AtomicBool::new(false),
+                state,
+                requests: requests.clone(),
+            }
+        };
+        shards.into_iter().map(handle).collect()
+    }
+
     fn change_offers(&self, change: impl FnOnce(&mut Offers)) {
         let mut offers = lock(&self.offers);
         change(&mut offers);
@@ -90,6 +120,16 @@ pub struct Candidacies {
 impl Candidacies {
     /// Makes this peer a candidate in `group`, which has `shards` shards. Dropping the result withdraws.
     pub fn join(&self, group: String, shards: u32) -> CandidacyHandle {
+        self.join_for(group, shards, None)
+    }
+
+    /// Like [`join`](Self::join), for a program if there is one.
+    pub(crate) fn join_for(
+        &self,
+        group: String,
+        shards: u32,
+        program: Option<Box<Participation>>,
+    ) -> CandidacyHandle {
         let id = CandidacyId(self.last_id.fetch_add(1, Ordering::Relaxed));
         let (sender, state) = watch::channel(CandidacyState::Joining);
         let offers = SharedOffers::default();
@@ -97,7 +137,7 @@ impl Candidacies {
         let _ = self
             .started
             .send((id, Published { state: sender, offers: Arc::clone(&offers), shards: BTreeMap::new() }));
-        let _ = self.requests.send((id, CandidacyRequest::Join { group, shards }));
+        let _ = self.requests.send((id, CandidacyRequest::Join { group, shards, program }));
         CandidacyHandle { id, state, offers, requests: self.requests.clone() }
     }
 }
@@ -121,6 +161,12 @@ impl CandidacyHandle {
     pub async fn decided(&self) -> CandidacyState {
         let _ = self.state.clone().wait_for(|state| *state != CandidacyState::Joining).await;
         self.state()
+    }
+
+    /// Takes the shards that a program has reclaimed. They are complete once the candidacy is [`decided`](Self::decided).
+    #[cfg(feature = "cli")]
+    pub(crate) fn take_reclaimed(&self) -> Vec<ShardHandle> {
+        std::mem::take(&mut lock(&self.offers).reclaimed)
     }
 
     /// Takes the next granted shard. Returns `None` once the candidacy has ended.
@@ -302,27 +348,14 @@ impl CandidacyTable {
         let last = match event {
             CandidacyEvent::Joined => return drop(published.state.send_replace(CandidacyState::Joined)),
             CandidacyEvent::Granted { member, shards } => {
-                let offer = |(index, token)| {
-                    let (sender, state) = watch::channel(ShardState::Owned);
-                    published.shards.insert(index, (token, sender));
-                    let lease = self.lease.clone();
-                    let (has_lapsed, requests) = (AtomicBool::new(false), self.requests.0.clone());
-                    let shard = ShardHandle {
-                        candidacy: id,
-                        index,
-                        token,
-                        member,
-                        lease,
-                        has_lapsed,
-                        has_failed: AtomicBool::new(false),
-                        is_released: AtomicBool::new(false),
-                        state,
-                        requests,
-                    };
-                    (index, (shard, time_including_suspend()))
-                };
-                let granted: Vec<_> = shards.into_iter().map(offer).collect();
-                return published.change_offers(|offers| offers.shards.extend(granted));
+                let granted = published.handles(id, member, shards, &self.lease, &self.requests.0);
+                let offered =
+                    granted.into_iter().map(|shard| (shard.index, (shard, time_including_suspend())));
+                return published.change_offers(|offers| offers.shards.extend(offered));
+            }
+            CandidacyEvent::Reclaimed { member, shards } => {
+                let reclaimed = published.handles(id, member, shards, &self.lease, &self.requests.0);
+                return published.change_offers(|offers| offers.reclaimed = reclaimed);
             }
             CandidacyEvent::ReleaseRequested(shards) => {
                 for (_, state) in shards.iter().filter_map(|shard| published.shards.get(shard)) {

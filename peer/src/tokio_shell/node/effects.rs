@@ -16,8 +16,9 @@ use coterie_common::{
 };
 use tokio::time::timeout;
 
+use super::leave_gate::DRAINED_LEADER_TIME_MAX;
 use super::{CongestedLink, DIAL_TIME_MAX, Node, NodeEvent, PeerEvent, SeedConnection};
-use crate::core::{ConnectionId, Counter, Effect, Input, SeedSlot};
+use crate::core::{CampaignState, ConnectionId, Counter, Effect, Input, SeedSlot};
 
 /// The `tracing` target of a peer's events, at the level `TRACE`. The field `event` has the name of the event.
 pub const EVENT_TARGET: &str = "coterie::event";
@@ -75,7 +76,14 @@ impl Node {
             Effect::ChangesSkipped => {
                 let _ = self.app.events.send(PeerEvent::Skipped);
             }
-            Effect::Campaign(id, state) => self.campaigns.set_state(id, state),
+            Effect::Campaign(id, state) => {
+                let leads = matches!(state, CampaignState::Leading { .. });
+                self.campaigns.set_state(id, state);
+                // A program can reclaim its leadership at a peer that is already drained.
+                if leads && self.core.has_paused_campaigns() {
+                    self.campaigns.drain_leaders(DRAINED_LEADER_TIME_MAX);
+                }
+            }
             Effect::Candidacy(id, event) => self.candidacies.publish(id, event),
             // `step` publishes the leaders, because a lapsed lease changes what is known of them too.
             Effect::Leaders(_) => {}

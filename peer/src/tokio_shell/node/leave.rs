@@ -56,11 +56,12 @@ pub(crate) use delay::LeaveDelay;
 mod delay {
     use std::time::Duration;
 
-    use tokio::sync::{mpsc, watch};
+    use tokio::sync::{mpsc, oneshot, watch};
 
-    use super::NodeEvent;
+    use super::{Input, NodeEvent};
     use crate::tokio_shell::Handle;
     use crate::tokio_shell::node::leave_gate::StopState;
+    use crate::tokio_shell::node::own_event::OwnEvent;
 
     /// Keeps the peer from leaving. At the deadline of a stop, the owner must drop it or make the peer exit.
     #[derive(Debug)]
@@ -76,6 +77,18 @@ mod delay {
             let state = self.leave_gate.0.subscribe();
             let is_running = state.borrow().deadline.is_none();
             is_running.then(|| LeaveDelay { state, node_events: self.node_events.clone() })
+        }
+
+        /// Returns whether a successor could inherit the work of this peer's programs.
+        pub(crate) async fn can_bequeath(&self) -> bool {
+            let (reply, answer) = oneshot::channel();
+            let _ = self.node_events.send(NodeEvent::Own(OwnEvent::CanBequeath(reply))).await;
+            answer.await.unwrap_or(false)
+        }
+
+        /// Makes the peer exit without leaving, so that a successor can inherit its work.
+        pub(crate) async fn exit_for_restart(&self) {
+            let _ = self.node_events.send(NodeEvent::Input(Input::Restart)).await;
         }
 
         /// Sets for how long a stop waits for the delays.

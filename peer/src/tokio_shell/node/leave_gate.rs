@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// The default of the time for which a stop waits. It is that of `--stop-timeout`.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long after its lease a program may keep a drained leadership. It is less than the default wait of `coterie drain`.
+pub(crate) const DRAINED_LEADER_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The default of the time for which a stop waits. A drain waits as long.
+const STOP_TIMEOUT: Duration = DRAINED_LEADER_TIME_MAX;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StopState {

@@ -60,7 +60,7 @@ pub use services::Services;
 pub use shard_handle::{ShardHandle, ShardState};
 pub use topics::{TopicWatch, Topics, WATCHED_TOPICS_MAX};
 #[cfg(feature = "cli")]
-pub(crate) use {leave::LeaveDelay, own_state::DRAINED_LEADER_TIME_MAX};
+pub(crate) use {leave::LeaveDelay, leave_gate::DRAINED_LEADER_TIME_MAX};
 
 use activity::ActivityClock;
 use campaigns::CampaignTable;
@@ -534,7 +534,7 @@ impl Node {
         let is_current =
             |it: &ExitStatement| (it.cluster, it.member, it.run_id) == (cluster, member, self.run_id);
         if !self.exit_statement.borrow().as_ref().is_some_and(is_current) {
-            self.exit_statement.send_replace(Some(ExitStatement::new(cluster, member, &self.core.key())));
+            self.exit_statement.send_replace(self.core.exit_statement());
         }
     }
 }

@@ -33,6 +33,9 @@ pub(super) enum OwnEvent {
     #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a file"))]
     SetTagStore(Arc<dyn TagStore>),
     ReadTagStore(oneshot::Sender<Option<Arc<dyn TagStore>>>),
+    /// Asks whether a successor could inherit the work.
+    #[cfg(feature = "cli")]
+    CanBequeath(oneshot::Sender<bool>),
     /// Supplies the view that an earlier process has saved.
     #[cfg(feature = "cli")]
     Resume(Box<crate::core::SavedView>),

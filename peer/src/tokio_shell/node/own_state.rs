@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use super::change_policy::{ChangePolicy, ChangeSource};
 #[cfg(feature = "cli")]
 use super::change_policy::{DrainStore, TagStore};
+use super::leave_gate::DRAINED_LEADER_TIME_MAX;
 use super::own_event::{OwnEvent, OwnState};
 use super::{Handle, Node, NodeEvent, PeerEvent};
 #[cfg(feature = "cli")]
@@ -23,9 +24,6 @@ use crate::core::{Counter, Input};
 
 /// How long a change may take to commit. It matches the seeds' own limit for a request.
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(10);
-
-/// How long after its lease a program may keep a drained leadership. It is less than the default wait of `coterie drain`.
-pub(crate) const DRAINED_LEADER_TIME_MAX: Duration = Duration::from_secs(30);
 
 impl Node {
     pub(super) fn handle_own_event(&mut self, event: OwnEvent) {
@@ -68,6 +66,8 @@ impl Node {
             OwnEvent::SetDrainStore(store) => self.operators.store = Some(store),
             OwnEvent::SetTagStore(store) => self.operators.tag_store = Some(store),
             OwnEvent::ReadTagStore(reply) => drop(reply.send(self.operators.tag_store.clone())),
+            #[cfg(feature = "cli")]
+            OwnEvent::CanBequeath(reply) => drop(reply.send(self.core.can_bequeath())),
             #[cfg(feature = "cli")]
             OwnEvent::Resume(saved) => self.core.resume_from(*saved),
             #[cfg(feature = "cli")]

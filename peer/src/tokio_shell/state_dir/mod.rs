@@ -1,7 +1,8 @@
 //! The state directory, in which a peer leaves its exit statement, its view and its other state for its successor.
 //!
 //! A peer holds an exclusive lock on `peer.lock` until its process ends. A successor that gets this lock therefore knows
-//! that the peer has ended. It reports that as soon as no client of that peer can still be working.
+//! that the peer has ended. It reports that, or presents the peer's bequest to inherit its work. The record changes only with
+//! the membership, so no grant waits for the disk.
 
 mod address_file;
 mod command;
@@ -11,7 +12,6 @@ pub(super) mod record;
 mod tag_file;
 pub(super) mod view_file;
 
-use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, Write};
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ use coterie_common::net::platform::{
 };
 use coterie_common::net::storage_watch::StorageWatch;
 use coterie_common::wire::message::{ExitReport, ExitStatement, Witness};
-use coterie_common::{Scope, Tags};
+use coterie_common::{Address, Scope, Tags};
 use coterie_integrations::{Integrations, RegistrationsFile};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -87,8 +87,8 @@ struct State {
     /// The record without the current run. Its exits are proved, so they stay valid if this peer crashes too.
     record: Record,
     own: Option<ExitStatement>,
-    /// The TTL of each HTTP candidate that holds work, by its number.
-    working: BTreeMap<u64, Duration>,
+    /// The own statement in the file.
+    saved: Option<ExitStatement>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -152,7 +152,7 @@ async fn lock_directory(file: &File) -> Result<Option<String>, String> {
 }
 
 /// Returns the exits in the record of a predecessor that has held the lock `own`, if that proves them.
-async fn proved_exits(path: &Path, text: &str, own: &str) -> Vec<(Duration, ExitStatement)> {
+async fn proved_exits(path: &Path, text: &str, own: &str) -> Vec<ExitStatement> {
     let Some(record) = Record::parse(text).filter(|it| it.lock == own) else { return Vec::new() };
     let Some(name) = &record.command else { return record.exits };
     if let Ok(file) = File::open(path.join(COMMAND_LOCK_FILE))
@@ -168,14 +168,14 @@ async fn proved_exits(path: &Path, text: &str, own: &str) -> Vec<(Duration, Exit
     Vec::new()
 }
 
-/// Returns the exit statement of the peer that has just ended on the directory at `path`, if no client of it can be working.
+/// Returns the exit statement of the peer that has just ended on the directory at `path`.
 pub async fn statement_of_ended_peer(path: &Path) -> Option<ExitStatement> {
     let file = File::open(path.join(LOCK_FILE)).ok()?;
     let text = lock_directory(&file).await.ok()??;
-    let (wait, statement) = proved_exits(path, &text, &name_lock(&file).ok()?).await.pop()?;
+    let statement = proved_exits(path, &text, &name_lock(&file).ok()?).await.pop()?;
     // A child that is being started may share the lock, so closing is not enough.
     let _ = file.unlock();
-    wait.is_zero().then_some(statement)
+    Some(statement)
 }
 
 impl StateDir {
@@ -277,6 +277,24 @@ impl StateDir {
         Some(ViewFile::new(self.usable(VIEW_FILE)?, seeds))
     }
 
+    /// Returns the bequest of the predecessor at `address`, if that peer has left one.
+    pub(super) fn bequest(&self, address: Address) -> Option<ExitStatement> {
+        lock(&self.0.state)
+            .record
+            .exits
+            .iter()
+            .find(|it| it.member.address == address && it.is_bequest())
+            .cloned()
+    }
+
+    /// Returns whether a successor would find the statement of the current membership of `peer`.
+    pub(super) fn has_saved_statement(&self, peer: &Handle) -> bool {
+        lock(&self.0.state)
+            .saved
+            .as_ref()
+            .is_some_and(|saved| peer.exit_statement().borrow().as_ref() == Some(saved))
+    }
+
     /// Reports the predecessors' exits through `peer`, and keeps that peer's own statement in the directory. Warns while
     /// the directory is gone or unwritable.
     pub(super) async fn serve(&self, peer: &Handle) {
@@ -289,18 +307,10 @@ impl StateDir {
             }
         });
         let exits = lock(&self.0.state).record.exits.clone();
-        for (wait, statement) in exits {
-            let (peer, report) =
-                (peer.clone(), ExitReport::new(statement, Witness::Successor(peer.member_address())));
-            if wait.is_zero() {
-                peer.report_exit(report).await;
-            } else {
-                // No renewal of the predecessor lasts longer than this from now.
-                tokio::spawn(async move {
-                    sleep(wait).await;
-                    peer.report_exit(report).await;
-                });
-            }
+        // The registration carries this one.
+        let (address, bequest) = (peer.member_address(), self.bequest(peer.member_address()));
+        for statement in exits.into_iter().filter(|it| Some(it) != bequest.as_ref()) {
+            peer.report_exit(ExitReport::new(statement, Witness::Successor(address))).await;
         }
         let (directory, mut statements) = (self.clone(), peer.exit_statement());
         tokio::spawn(async move {
@@ -310,20 +320,6 @@ impl StateDir {
                 let _ = directory.save().await;
             }
         });
-    }
-
-    /// Records that the client of `candidate` may work for `ttl` after this peer's exit. It must get no work if this fails.
-    pub(super) async fn start_work(&self, candidate: u64, ttl: Duration) -> io::Result<()> {
-        lock(&self.0.state).working.insert(candidate, ttl);
-        self.save().await
-    }
-
-    /// Records that the client of `candidate` has stopped working.
-    pub(super) fn end_work(&self, candidate: u64) {
-        if lock(&self.0.state).working.remove(&candidate).is_some() {
-            let directory = self.clone();
-            tokio::spawn(async move { directory.save().await });
-        }
     }
 
     /// Records that a command starts. Returns a new locked file for its supervisor, unless the disk refuses one.
@@ -346,8 +342,13 @@ impl StateDir {
         let shared = Arc::clone(&self.0);
         let write = move || {
             let Some(mut file) = shared.file.as_ref().map(lock) else { return Ok(()) };
-            let text = lock(&shared.state).whole_record().to_string();
-            file.rewind().and_then(|()| file.write_all(text.as_bytes())).or_else(|error| {
+            let (text, own) = {
+                let state = lock(&shared.state);
+                (state.whole_record().to_string(), state.own.clone())
+            };
+            let written = file.rewind().and_then(|()| file.write_all(text.as_bytes()));
+            lock(&shared.state).saved = own.filter(|_| written.is_ok());
+            written.or_else(|error| {
                 let path = shared.path.display();
                 tracing::warn!(
                     "--state-dir {path}: cannot write {LOCK_FILE}, so a crash costs a lease: {error}"
@@ -362,9 +363,7 @@ impl StateDir {
 impl State {
     fn whole_record(&self) -> Record {
         let mut record = self.record.clone();
-        if let Some(own) = self.own.clone() {
-            record.push(self.working.values().copied().max().unwrap_or_default(), own);
-        }
+        self.own.iter().for_each(|own| record.push(own.clone()));
         record
     }
 }

@@ -4,13 +4,15 @@
 //! coterie peer lock 1
 //! lock BOOT_ID DEVICE:INODE          the lock that the peer has held
 //! command marked:DEVICE:INODE 0      the file that gets the mark of its command's end; a reader ignores the number
-//! exit MILLISECONDS STATEMENT        a run that ends with the peer, and for how long its clients may work after that
+//! exit MILLISECONDS STATEMENT        a run that ends with the peer, and for how long its programs may work after that
 //! end
 //! ```
+//!
+//! That time is the longest lease for a bequest, and otherwise 0. A reader skips any other statement that needs a wait.
 
 use std::fmt;
-use std::time::Duration;
 
+use coterie_common::base::limits::LEASE_RANGE;
 use coterie_common::wire::message::ExitStatement;
 
 /// The start of every version of the file.
@@ -24,7 +26,7 @@ pub(super) struct Record {
     pub(super) lock: String,
     pub(super) command: Option<String>,
     /// The oldest is first.
-    pub(super) exits: Vec<(Duration, ExitStatement)>,
+    pub(super) exits: Vec<ExitStatement>,
 }
 
 impl Record {
@@ -43,7 +45,8 @@ impl Record {
             match kind {
                 "command" => record.command = Some(first.to_owned()),
                 "exit" if record.exits.len() < EXITS_MAX => {
-                    record.exits.push((Duration::from_millis(first.parse().ok()?), rest.parse().ok()?));
+                    let (wait, statement): (u64, ExitStatement) = (first.parse().ok()?, rest.parse().ok()?);
+                    record.exits.extend((wait == 0 || statement.is_bequest()).then_some(statement));
                 }
                 _ => return None,
             }
@@ -51,10 +54,10 @@ impl Record {
     }
 
     /// Adds the statement of the current run. Its admission has removed any earlier member at its address.
-    pub(super) fn push(&mut self, wait: Duration, statement: ExitStatement) {
-        self.exits.retain(|(_, it)| it.member.address != statement.member.address);
+    pub(super) fn push(&mut self, statement: ExitStatement) {
+        self.exits.retain(|it| it.member.address != statement.member.address);
         self.exits.drain(..self.exits.len().saturating_sub(EXITS_MAX - 1));
-        self.exits.push((wait, statement));
+        self.exits.push(statement);
     }
 }
 
@@ -64,8 +67,9 @@ impl fmt::Display for Record {
         if let Some(file) = &self.command {
             writeln!(f, "command {file} 0")?;
         }
-        for (wait, statement) in &self.exits {
-            writeln!(f, "exit {} {statement}", wait.as_nanos().div_ceil(1_000_000))?;
+        for statement in &self.exits {
+            let wait = if statement.is_bequest() { LEASE_RANGE.end().as_millis() } else { 0 };
+            writeln!(f, "exit {wait} {statement}")?;
         }
         writeln!(f, "end")
     }
@@ -88,7 +92,7 @@ mod tests {
     fn statement(port: u16) -> ExitStatement {
         let member =
             MemberId { address: Address::new([0xffff; 8].into(), port), incarnation: Incarnation(u64::MAX) };
-        ExitStatement::new(ClusterId([1; 16]), member, &SecretKey::from_bytes([2; 32]))
+        ExitStatement::bequest(ClusterId([1; 16]), member, &SecretKey::from_bytes([2; 32]))
     }
 
     #[test]
@@ -96,8 +100,8 @@ mod tests {
         let file = format!("{0}:{0}", u64::MAX);
         let lock = format!("{} {file}", "0".repeat(36));
         let mut record = Record { lock, command: Some(format!("marked:{file}")), exits: Vec::new() };
-        (60_000..60_020).for_each(|port| record.push(Duration::from_secs(60), statement(port)));
-        assert_eq!((record.exits.len(), &record.exits[EXITS_MAX - 1].1), (EXITS_MAX, &statement(60_019)));
+        (60_000..60_020).for_each(|port| record.push(statement(port)));
+        assert_eq!((record.exits.len(), &record.exits[EXITS_MAX - 1]), (EXITS_MAX, &statement(60_019)));
         let text = record.to_string();
         assert!(text.len() <= 4_096, "{} bytes", text.len());
         assert_eq!(Record::parse(&format!("{text}the rest of an earlier record")), Some(record));
@@ -107,16 +111,20 @@ mod tests {
     #[test]
     fn released_record_reads_back() {
         let record = Record::parse(include_str!("format-1.txt")).unwrap();
-        let [(Duration::ZERO, statement)] = &record.exits[..] else { panic!("{record:?}") };
+        let [statement] = &record.exits[..] else { panic!("{record:?}") };
         assert!(statement.is_authentic(true) && statement.member.address.port() == 16_002, "{statement}");
     }
 
     #[test]
     fn statement_replaces_the_one_for_its_address() {
         let mut record = Record::default();
-        for (millis, port) in [(1, 1), (2, 2), (3, 1)] {
-            record.push(Duration::from_millis(millis), statement(port));
-        }
-        assert_eq!(Vec::from_iter(record.exits.iter().map(|(wait, _)| wait.as_millis())), [2, 3]);
+        [1, 2, 1].into_iter().for_each(|port| record.push(statement(port)));
+        assert_eq!(record.exits, [statement(2), statement(1)]);
+    }
+
+    #[test]
+    fn released_statement_proves_nothing_while_clients_may_work() {
+        let text = include_str!("format-1.txt").replace("exit 0 ", "exit 5000 ");
+        assert_eq!(Record::parse(&text).unwrap().exits, []);
     }
 }

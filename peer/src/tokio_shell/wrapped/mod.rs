@@ -35,10 +35,10 @@ pub(super) struct WrapArgs {
     drain_time: Option<Duration>,
 
     /// Time that COMMAND and its descendants have to exit after the stop signal, before the peer kills them; also
-    /// the time that HTTP clients have to release their leaderships and shards
-    #[arg(long, value_name = "TIME", default_value = "5s", env = "COTERIE_STOP_TIMEOUT", value_parser = parse_duration)]
+    /// the time that HTTP clients have to release their leaderships and shards [default: 5s for COMMAND, 30s for clients]
+    #[arg(long, value_name = "TIME", env = "COTERIE_STOP_TIMEOUT", value_parser = parse_duration)]
     #[arg(help_heading = "Services")]
-    pub(super) stop_timeout: Duration,
+    pub(super) stop_timeout: Option<Duration>,
 
     /// Processes that receive the stop signal and forwarded signals
     #[arg(long, value_name = "MODE", default_value = "group", env = "COTERIE_KILL_MODE")]

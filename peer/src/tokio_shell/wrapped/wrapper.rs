@@ -25,6 +25,9 @@ use crate::core::ServiceNotes;
 use crate::tokio_shell::Handle;
 use crate::tokio_shell::state_dir::StateDir;
 
+/// The default of the time that the command has to exit.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The default of `--drain-time` for a peer with services. It lets load balancers that poll every second catch up.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
@@ -77,6 +80,7 @@ impl Wrapper {
         finish: impl Future<Output = ()>,
     ) -> Result<u8, Failure> {
         let Wrapper { launcher, args, signals } = self;
+        let stop_timeout = args.stop_timeout.unwrap_or(STOP_TIMEOUT);
         let mut command = match Child::start(&launcher, args.kill_mode, signals, state_dir.as_ref()).await {
             Ok(command) => command,
             Err(error) => {
@@ -87,7 +91,7 @@ impl Wrapper {
         let event = tokio::select! {
             event = command.next() => event,
             ended = &mut running => {
-                let status = command.stop(Signal::TERM, args.stop_timeout).await;
+                let status = command.stop(Signal::TERM, stop_timeout).await;
                 ended.map_err(Failure::running)??;
                 return Ok(finish_with(status, finish).await);
             }
@@ -97,7 +101,7 @@ impl Wrapper {
             Event::Stop(signal) => {
                 let drain_time =
                     args.drain_time.unwrap_or(if has_instances(peer) { DRAIN_TIME } else { Duration::ZERO });
-                let steps = [DRAIN_COMMIT_TIME_MAX, drain_time, args.stop_timeout, LEAVE_TIME_MIN];
+                let steps = [DRAIN_COMMIT_TIME_MAX, drain_time, stop_timeout, LEAVE_TIME_MIN];
                 let time_max =
                     steps.into_iter().fold(Duration::ZERO, Duration::saturating_add).max(STOP_TIME_MAX);
                 let deadline = sleep(time_max);
@@ -105,7 +109,7 @@ impl Wrapper {
                 registrations.stop_service_checks();
                 // Many servers reload on SIGHUP, which the peer gets when its terminal closes.
                 let signal = if signal == Signal::HUP { Signal::TERM } else { signal };
-                let status = command.stop(signal, args.stop_timeout).await;
+                let status = command.stop(signal, stop_timeout).await;
                 let rest = async {
                     // The leave can take all the remaining time.
                     tokio::join!(leave(peer, &mut running), registrations.flush()).0?;

@@ -58,6 +58,7 @@ impl PendingRemovals {
             | Body::Secure(_)
             | Body::Lease(_)
             | Body::Holder { .. }
+            | Body::Exit(_)
             | Body::LargeViews
             | Body::Reachability(_)
             | Body::Renewal { .. }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coterie_common::base::limits::FAILURE_WINDOW;
 use coterie_common::history::{
     EventCause, EventKind, HistoryEvent, MemberEvent, Moment, ShardsChange, UpdateKind,
 };
@@ -20,7 +21,7 @@ const FAILURES_MIN: u32 = 3;
 /// only when the last renewal has run out.
 const SLOW_ATTEMPT_MIN: Duration = Duration::from_secs(10);
 
-/// An attempt that lasts this long ends the series. It exceeds the usual network timeouts of up to a minute.
+/// An attempt that lasts this long ends the series, unless it ends with a reported failure within [`FAILURE_WINDOW`].
 const ATTEMPT_MAX: Duration = Duration::from_secs(65);
 
 /// The shortest time of work that shows a recovery.
@@ -49,6 +50,8 @@ struct Series {
     first: Epoch,
     /// The length of the longest failed attempt.
     length: Duration,
+    /// Whether the last attempt has ended with a reported failure.
+    is_reported: bool,
     /// The length of the attempts since the last failure.
     worked: Duration,
     /// The number of plain releases in a row by one member.
@@ -95,12 +98,18 @@ impl End {
 }
 
 impl Series {
+    /// Returns the length of an attempt that ends the series.
+    fn window(&self) -> Duration {
+        if self.is_reported { FAILURE_WINDOW } else { ATTEMPT_MAX }
+    }
+
     /// Ends the present attempt. The first one of a series has an unknown length.
     fn end(&mut self, end: End, moment: Moment) {
         let length = self.holder.map_or(Duration::ZERO, |_| moment.at.since(self.changed_at));
         let is_failure = matches!(end, End::Failure | End::Death(_) | End::Lapse(_));
         self.worked = if is_failure { Duration::ZERO } else { self.worked.saturating_add(length) };
-        if length >= ATTEMPT_MAX || self.worked >= RECOVERY_MIN || matches!(end, End::Release(_)) {
+        self.is_reported = end == End::Failure;
+        if length >= self.window() || self.worked >= RECOVERY_MIN || matches!(end, End::Release(_)) {
             self.failures = 0;
         }
         self.releases = match end {
@@ -128,7 +137,8 @@ impl Series {
 
     /// Returns the holder while its attempt has not lasted twice as long as the longest failed one.
     fn failing_holder(&self, now: Timestamp) -> Option<MemberId> {
-        let has_recovered = now.since(self.changed_at) >= (2 * self.length).clamp(RECOVERY_MIN, ATTEMPT_MAX);
+        let has_recovered =
+            now.since(self.changed_at) >= (2 * self.length).clamp(RECOVERY_MIN, self.window());
         self.holder.filter(|_| self.failures >= FAILURES_MIN && !has_recovered)
     }
 }
@@ -169,7 +179,7 @@ impl Attempts {
     /// Forgets the work whose attempt has lasted or that has long been vacant, and that which no longer `exists`.
     pub(crate) fn expire(&mut self, now: Timestamp, exists: impl Fn(&str) -> bool) {
         self.0.retain(|name, work| {
-            let kept_for = |it: &Series| if it.holder.is_some() { ATTEMPT_MAX } else { VACANT_FOR };
+            let kept_for = |it: &Series| if it.holder.is_some() { it.window() } else { VACANT_FOR };
             work.shards.retain(|_, it| now.since(it.changed_at) < kept_for(it));
             !work.shards.is_empty() && exists(name)
         });
@@ -261,14 +271,15 @@ mod tests {
                 change: ShardsChange::Granted(next),
                 shards: vec![7],
             };
-            let event = HistoryEvent { kind, cause, claim: claim.map(str::to_owned), actor: None };
+            let event =
+                HistoryEvent { kind, cause, claim: claim.map(str::to_owned), actor: None, program: None };
             self.attempts.record("jobs", &[7], Some(next), self.moment(), &event);
             self
         }
 
         /// Returns the first second with `state`, and the number of those seconds, which must follow each other.
         fn span(&mut self, state: char) -> Option<(usize, usize)> {
-            self.wait(70);
+            self.wait(305);
             assert!(self.attempts.0.is_empty());
             let (first, last) = (self.states.find(state)?, self.states.rfind(state)?);
             assert_eq!(self.states.matches(state).count(), last + 1 - first, "{}", self.states);
@@ -284,9 +295,13 @@ mod tests {
 
     #[test]
     fn work_that_always_fails_is_one_steady_period() {
-        for (seconds, expected) in
-            [(1, Some((3, 17))), (6, Some((18, 54))), (60, Some((120, 545))), (65, None)]
-        {
+        for (seconds, expected) in [
+            (1, Some((3, 17))),
+            (6, Some((18, 54))),
+            (60, Some((120, 600))),
+            (127, Some((254, 1_270))),
+            (300, None),
+        ] {
             assert_eq!(ten_times(seconds, failed(member(0)), None).span('f'), expected, "{seconds} s");
             let mut stated = ten_times(seconds, released(member(0)), Some(Claims::WORK_FAILED));
             assert_eq!(stated.span('f'), expected, "{seconds} s");

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::health::problems::kinds::{self, Kind};
+use coterie_common::health::warnings::{ELECTION_REFUSED, GROUP_REFUSED};
 use coterie_common::health::warnings::{Received, SEED_NOT_CONNECTED};
 use coterie_common::health::wording::{counted, listed, rough_duration};
 use coterie_common::history::SeedOutage;
@@ -136,6 +137,34 @@ pub(crate) fn of_reports(reports: &[&SeedReport]) -> Vec<Problem> {
     let mut problems: Vec<_> = current.chain(former).chain(joins).collect();
     problems.sort_by_key(|it| std::cmp::Reverse(it.count));
     problems
+}
+
+/// Returns the elections and groups that have no candidate, because a limit refuses their programs.
+pub(crate) fn of_refusals(reports: &[&SeedReport], registry: &Registry) -> Vec<Problem> {
+    let mut problems = BTreeMap::new();
+    for (text, members) in reports.iter().flat_map(|it| &it.member_warnings) {
+        let Received { kind: Some(warning), name: Some(name), .. } = Received::new(text) else { continue };
+        let (kind, summary) = if *warning == ELECTION_REFUSED && !registry.campaigns().contains_key(&name) {
+            (
+                &kinds::ELECTION_BLOCKED,
+                format!("election {name} has no leader, because a limit refuses its candidates"),
+            )
+        } else if *warning == GROUP_REFUSED && !registry.records().shard_groups().contains(&name) {
+            (
+                &kinds::SHARDS_BLOCKED,
+                format!("shard group {name} has no owners, because a limit refuses its candidates"),
+            )
+        } else {
+            continue;
+        };
+        let problem = || {
+            Problem::new(kind, &name, &summary)
+                .with_detail(&format!("{summary}; {text}"))
+                .affecting(&members.first)
+        };
+        problems.entry((kind.name, name.clone())).or_insert_with(problem);
+    }
+    problems.into_values().collect()
 }
 
 /// Describes a service's loss of instances.

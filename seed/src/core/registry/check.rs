@@ -50,6 +50,7 @@ impl Registry {
             self.check_services()?;
             self.check_scopes()?;
             self.records.check(|member| self.member(member).is_some())?;
+            self.programs.check(|member| self.member(member).is_some())?;
             self.marks.check(|member| self.member(member).is_some())?;
             self.elections.check(|member| self.member(member).is_some())?;
             let size = ViewSize::total(self.members.values().map(AsRef::as_ref));

@@ -7,8 +7,12 @@
 //! a campaign that would lead without a higher token than its predecessor gets the index of the entry that makes it lead.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use coterie_common::base::limits::ELECTIONS_MAX;
+use coterie_common::base::limits::{
+    ALL_CAMPAIGNS_MAX, EIGHTH_ELECTIONS_MAX, ELECTIONS_MAX, GUARANTEED_CANDIDATES,
+};
+use coterie_common::wire::message::InheritedWork;
 use coterie_common::{
     Campaign, CampaignUpdate, Epoch, Leaders, MemberId, RejectReason, Rejection, Timestamp, Version,
 };
@@ -45,7 +49,8 @@ impl Elections {
         failed: &[u64],
     ) -> Result<(), Rejection> {
         let CampaignUpdate { member, sequence, campaigns } = update;
-        if !update.is_valid() {
+        let is_large = campaigns.len() > GUARANTEED_CANDIDATES;
+        if !update.is_valid() || is_large && version < Version::NINTH {
             return Err(Rejection::new(
                 RejectReason::BadRequest,
                 "invalid election name, or too many campaigns",
@@ -56,8 +61,19 @@ impl Elections {
         }
         let new: BTreeSet<&String> =
             campaigns.values().filter(|name| !self.queues.contains_key(*name)).collect();
-        if self.queues.len() + new.len() > ELECTIONS_MAX {
-            let detail = format!("the cluster already has the maximum of {ELECTIONS_MAX} elections");
+        let limit = if version < Version::NINTH { EIGHTH_ELECTIONS_MAX } else { ELECTIONS_MAX };
+        if self.queues.len() + new.len() > limit {
+            let detail = format!("the cluster already has the maximum of {limit} elections");
+            return Err(Rejection::new(RejectReason::Limit, detail));
+        }
+        let all = || self.queues.values().flatten();
+        if is_large
+            && self.queues.values().map(Vec::len).sum::<usize>() + campaigns.len() > ALL_CAMPAIGNS_MAX
+            && let added @ 1.. =
+                campaigns.len().saturating_sub(all().filter(|it| it.member == *member).count())
+            && all().count() + added > ALL_CAMPAIGNS_MAX
+        {
+            let detail = format!("the elections already have the maximum of {ALL_CAMPAIGNS_MAX} candidates");
             return Err(Rejection::new(RejectReason::Limit, detail));
         }
         self.sequences.insert(*member, *sequence);
@@ -89,6 +105,37 @@ impl Elections {
     /// Ends the campaigns of `member` at `index`. Its sequence number stays, so a delayed update revives none of them.
     pub(super) fn end_campaigns(&mut self, index: u64, version: Version, member: MemberId, has_failed: bool) {
         self.retain(index, version, |_, campaign| campaign.member != member, |_| has_failed);
+    }
+
+    /// Gives `heir` the campaigns of `former`, with their places and tokens. Returns whether there is one.
+    pub(super) fn inherit(&mut self, index: u64, former: MemberId, heir: MemberId) -> bool {
+        self.republish(index, |leader| leader.member == former);
+        let campaigns = self.queues.values_mut().flatten().filter(|it| it.member == former);
+        let has_any = campaigns.map(|it| it.member = heir).count() > 0;
+        self.sequences.extend(has_any.then_some((heir, 0)));
+        has_any
+    }
+
+    /// Raises the epoch to `index` if the description of a leader `has_changed`.
+    pub(super) fn republish(&mut self, index: u64, has_changed: impl Fn(&Campaign) -> bool) {
+        if self.queues.values().filter_map(|queue| queue.first()).any(has_changed) {
+            self.epoch = Epoch(index);
+        }
+    }
+
+    /// Returns the campaigns of `member`, without their programs.
+    pub(super) fn work_of(&self, member: MemberId) -> impl Iterator<Item = InheritedWork> {
+        let all =
+            self.queues.iter().flat_map(|(name, queue)| queue.iter().enumerate().map(move |it| (name, it)));
+        all.filter(move |(_, (_, it))| it.member == member).map(|(name, (place, it))| InheritedWork {
+            number: it.number,
+            name: name.clone(),
+            shards: 0,
+            is_withdrawing: false,
+            holdings: Vec::from_iter((place == 0).then_some((0, it.token))),
+            secret: None,
+            renewal: Duration::ZERO,
+        })
     }
 
     /// Completes an entry that was proposed at `at`.
@@ -150,7 +197,7 @@ impl Elections {
 
     pub(super) fn leaders(&self) -> Leaders {
         let leaders = self.queues.iter().filter_map(|(name, queue)| Some((name.clone(), *queue.first()?)));
-        Leaders { epoch: self.epoch, elections: leaders.collect() }
+        Leaders::new(self.epoch, leaders.collect())
     }
 
     pub(super) fn queues(&self) -> &BTreeMap<String, Vec<Campaign>> {
@@ -300,6 +347,31 @@ mod tests {
             assert_eq!(elections, full);
         }
         elections.update(11, Version::LATEST, &update(1, 2, &too_many[1..]), &[]).unwrap();
+    }
+
+    #[test]
+    fn eighth_version_keeps_its_limits() {
+        let mut elections = Elections::default();
+        let many: Vec<(u64, &str)> = (0..=GUARANTEED_CANDIDATES as u64).map(|number| (number, "a")).collect();
+        let mut apply = |version, update| elections.update(10, version, &update, &[]).map_err(|it| it.reason);
+        assert_eq!(apply(Version::EIGHTH, update(0, 1, &many)), Err(RejectReason::BadRequest));
+        for from in 0..=EIGHTH_ELECTIONS_MAX as u16 {
+            let result = apply(Version::EIGHTH, update(from, 1, &[(1, &format!("e{from}"))]));
+            assert_eq!(result.is_ok(), usize::from(from) < EIGHTH_ELECTIONS_MAX);
+        }
+        assert_eq!(apply(Version::NINTH, update(0, 2, &many)), Ok(()));
+    }
+
+    #[test]
+    fn full_elections_still_give_each_member_its_guaranteed_campaigns() {
+        let mut elections = Elections::default();
+        let names: Vec<String> = (0..CAMPAIGNS_PER_MEMBER_MAX).map(|number| format!("e{number}")).collect();
+        let most: Vec<(u64, &str)> = (0..).zip(names.iter().map(String::as_str)).collect();
+        let mut apply = |update| elections.update(10, Version::LATEST, &update, &[]).map_err(|it| it.reason);
+        (1..=ALL_CAMPAIGNS_MAX / most.len()).for_each(|from| apply(update(from as u16, 1, &most)).unwrap());
+        assert_eq!(apply(update(0, 1, &most[..=GUARANTEED_CANDIDATES])), Err(RejectReason::Limit));
+        assert_eq!(apply(update(0, 1, &most[..GUARANTEED_CANDIDATES])), Ok(()));
+        assert_eq!(apply(update(1, 2, &most[1..])), Ok(()), "a member can always resign");
     }
 
     #[test]

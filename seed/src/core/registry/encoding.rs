@@ -16,6 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use super::capacity::ViewSize;
 use super::elections::Elections;
 use super::history::History;
+use super::programs::Programs;
 use super::records::Records;
 use super::sections::{section, take_section};
 use super::services::Services;
@@ -98,6 +99,7 @@ impl Serialize for Registry {
             marks,
             drains,
             holders,
+            programs,
             recorded_tokens,
             history,
             predecessors,
@@ -137,6 +139,7 @@ impl Serialize for Registry {
                     .chain(section(Marks::SECTION, marks))
                     .chain(section(drains::SECTION, drains))
                     .chain(section(holders::SECTION, holders))
+                    .chain(section(Programs::SECTION, programs))
                     .chain(recorded_tokens.sections())
                     .chain(section(History::SECTION, history))
                     .chain(section(StoppedElections::SECTION, &elections.stopped))
@@ -224,6 +227,7 @@ impl<'de> Deserialize<'de> for Registry {
                     history,
                     drains: take_section(&mut sections, drains::SECTION).map_err(D::Error::custom)?,
                     holders: take_section(&mut sections, holders::SECTION).map_err(D::Error::custom)?,
+                    programs: take_section(&mut sections, Programs::SECTION).map_err(D::Error::custom)?,
                     recorded_tokens: RecordedTokens::take_from(&mut sections).map_err(D::Error::custom)?,
                     records: Records::from_sections(sections).map_err(D::Error::custom)?,
                     renewed_tokens,

@@ -25,8 +25,12 @@ impl Registry {
         if self.member(member).is_none() {
             return Applied::Rejected(RejectReason::NotMember.into());
         }
-        self.holders.entry(member).or_insert(time.clamp(*LEASE_RANGE.start(), ANY_LEASE));
+        self.add_holder(member, time);
         Applied::LeaseRecorded
+    }
+
+    pub(super) fn add_holder(&mut self, member: MemberId, time: Duration) {
+        self.holders.entry(member).or_insert(time.clamp(*LEASE_RANGE.start(), ANY_LEASE));
     }
 
     /// Raises the cluster version. The members of version 8 stay holders, because their grants may still last.

@@ -21,6 +21,7 @@ mod holders;
 mod instances;
 mod limits;
 mod marks;
+mod programs;
 mod reachability;
 mod record_store;
 mod records;
@@ -106,6 +107,7 @@ pub struct Registry {
     drains: BTreeMap<MemberId, DrainCause>,
     /// The longest lease that each holder may get.
     holders: BTreeMap<MemberId, Duration>,
+    programs: programs::Programs,
     history: history::History,
     ended: Tombstones,
     admissions: Admissions,
@@ -184,6 +186,13 @@ impl Registry {
             }
             Body::Lease(time) => self.voters.record_lease(*time),
             Body::Holder { member, time } => self.record_holder(*member, *time),
+            Body::Exit(report)
+                if self.is_bequest(&report.statement)
+                    && !self.has_working_programs(report.statement.member) =>
+            {
+                Applied::ExitProved
+            }
+            Body::Exit(_) => rejected(RejectReason::LeaseGranted, "a program of this member may still work"),
             Body::Lapse { ballot, lapse, votes } => self.apply_lapse(index, *ballot, *lapse, votes),
             Body::Reachability(records) => self.apply_reachability(index, records, &mut changes),
         };
@@ -268,6 +277,13 @@ impl Registry {
         if !self.is_valid_quorum(ballot, &Subject::admission(joiner, replaces), votes) {
             return Applied::Rejected(RejectReason::BadVotes.into());
         }
+        // The seeds have voted without waiting for the predecessor's lease, so this join must free no work.
+        if joiner.heir.is_some() && !self.is_heir(joiner) {
+            return rejected(
+                RejectReason::Superseded,
+                "the joiner cannot inherit from the member at this address",
+            );
+        }
         if let Some(token) = &joiner.token
             && let Err(rejection) = self.check_uses(token, address)
         {
@@ -283,6 +299,7 @@ impl Registry {
         }
         let new =
             Arc::new(Member { id, life: joiner.run_id, wire: joiner.wire, tags, updated: Epoch(index) });
+        joiner.heir.iter().for_each(|heir| self.inherit(index, heir, id));
         let event = match self.remove_member(address, Epoch(index), Ending::Replaced) {
             Some(old) => Event::Replaced { old, new: new.clone() },
             None => Event::Joined(new.clone()),
@@ -308,9 +325,15 @@ impl Registry {
         if self.is_secure() && !request.is_signed_by(member.life) {
             return rejected(RejectReason::NotAllowed, "the request is not signed by this member");
         }
-        self.charging([member.id.address], |registry| {
+        let sequence = self.lapse_sequence(member.id);
+        let applied = self.charging([member.id.address], |registry| {
             registry.apply_own_action(index, &member, &request.action, changes)
-        })
+        });
+        // A rejected or outdated update leaves the sequence as it is.
+        if self.lapse_sequence(member.id) != sequence {
+            self.record_participants(index, request);
+        }
+        applied
     }
 
     fn apply_own_action(
@@ -421,6 +444,7 @@ impl Registry {
         }
         self.elections.end_campaigns(index, self.version, lapse.member, true);
         self.charging([lapse.member.address], |registry| registry.records.end_leased(index, lapse.member));
+        self.programs.end_work(lapse.member);
         Applied::CampaignsEnded
     }
 
@@ -439,6 +463,7 @@ impl Registry {
         self.marks.remove_member(member.id);
         self.drains.remove(&member.id);
         self.holders.remove(&member.id);
+        self.programs.remove_member(member.id);
         self.reusable_tokens.remove_member(epoch.0, address);
         self.renewed_tokens.remove_member(epoch.0, address);
         self.recorded_tokens.revoked_renewals.remove(&address);
@@ -477,7 +502,13 @@ impl Registry {
 
     /// Returns the leader of each election.
     pub fn leaders(&self) -> Leaders {
-        self.elections.leaders()
+        let mut leaders = self.elections.leaders();
+        let programs = leaders
+            .elections
+            .iter()
+            .filter_map(|(name, it)| Some((name.clone(), self.programs.of_campaign(it)?.clone())));
+        leaders.programs = programs.collect();
+        leaders
     }
 
     /// Returns the campaigns of each election, oldest first.

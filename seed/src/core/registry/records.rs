@@ -4,11 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use coterie_common::base::limits::GUARANTEED_CANDIDATES;
 use coterie_common::state::record::{Record, RecordKind, RecordUpdate, Topic, TopicChanges};
+use coterie_common::state::shard_group::CandidateId;
 use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
-use coterie_common::{Epoch, EventLine, Member, MemberId, Rejection, Version};
+use coterie_common::{Epoch, EventLine, Member, MemberId, RejectReason, Rejection, Version};
 
 use super::instances::{Instances, Usage};
+use super::programs::Programs;
 use super::record_store::{EntryContext, RecordStore};
 use super::sections::{section, take_section};
 use super::shard_groups::{ShardGroups, ShardMove};
@@ -77,6 +80,9 @@ impl Records {
         bounds: Option<Bounds<'_>>,
     ) -> Result<(), Rejection> {
         update.record.check()?;
+        if version < Version::NINTH && update.record.candidacies().len() > GUARANTEED_CANDIDATES {
+            return Err(Rejection::new(RejectReason::BadRequest, "too many candidacies"));
+        }
         if !self.has_applied(update) {
             match &update.record {
                 Record::ShardGroups(_) | Record::FailingShardGroups(_) => {
@@ -104,6 +110,18 @@ impl Records {
         }
     }
 
+    /// Gives `heir` the candidacies of `former`, with their shards and tokens. Returns whether there is one.
+    pub(super) fn inherit(&mut self, index: u64, former: MemberId, heir: MemberId) -> bool {
+        let has_any = self.shard_groups.inherit(index, former, heir);
+        self.sequences.extend(has_any.then_some(((heir, RecordKind::ShardGroups), 0)));
+        has_any
+    }
+
+    /// Makes the subscribers learn of the earlier shards of a candidacy again, because its description has changed.
+    pub(super) fn republish(&mut self, index: u64, id: CandidateId) {
+        self.shard_groups.republish(index, id);
+    }
+
     pub(super) fn end_leased(&mut self, index: u64, member: MemberId) {
         RecordKind::ALL.into_iter().for_each(|kind| self.store_mut(kind).end_leased(index, member));
     }
@@ -117,8 +135,8 @@ impl Records {
     }
 
     /// Returns how the entry at `index` has changed the shards. Call it for each entry, after `finish_entry`.
-    pub(super) fn take_shard_changes(&mut self, index: u64) -> Vec<ShardMove> {
-        self.shard_groups.take_moves(index)
+    pub(super) fn take_shard_changes(&mut self, index: u64, programs: &Programs) -> Vec<ShardMove> {
+        self.shard_groups.take_moves(index, &|id| programs.of_candidacy(id).is_some())
     }
 
     /// Returns the owner of a shard, and its token.

@@ -44,6 +44,7 @@ impl SeedSet<'_> {
             | Body::Revoke(_)
             | Body::Lease(_)
             | Body::Holder { .. }
+            | Body::Exit(_)
             | Body::LargeViews
             | Body::Renewal { .. }
             | Body::Actor(_)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::Timestamp;
-use coterie_common::base::limits::{ELECTIONS_MAX, EMPTY_GROUP_KEPT_FOR};
+use coterie_common::base::limits::{EIGHTH_ELECTIONS_MAX, EMPTY_GROUP_KEPT_FOR};
 use serde::{Deserialize, Serialize};
 
 /// When each election stopped. The time is `None` only during the entry that stops it.
@@ -25,7 +25,7 @@ impl StoppedElections {
     /// Dates the new elections, and forgets those that are too old or too many. The oldest go first.
     pub(super) fn finish_entry(&mut self, at: Timestamp) {
         self.0.retain(|_, since| at.since(*since.get_or_insert(at)) < EMPTY_GROUP_KEPT_FOR);
-        while self.0.len() > ELECTIONS_MAX
+        while self.0.len() > EIGHTH_ELECTIONS_MAX
             && let Some(oldest) = self.0.iter().min_by_key(|(_, since)| **since).map(|(name, _)| name.clone())
         {
             self.0.remove(&oldest);

@@ -78,6 +78,7 @@ fn continue_under_new_id(mut registry: Registry, seed: SeedRecord, index: u64) -
     registry.seeds.insert(id, seed);
     registry.voters.set(vec![BTreeSet::from([id])]);
     registry.elections.clear(index);
+    registry.programs.end_all_work();
     registry.services.continue_at(index);
     let members: Vec<_> = registry.members.keys().copied().collect();
     registry.charging(members, |registry| registry.records.continue_at(index));

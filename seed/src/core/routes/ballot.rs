@@ -303,7 +303,8 @@ impl Seed {
         }
     }
 
-    pub(super) fn open_registration(&mut self, joiner: Joiner, requests: Vec<RequestId>) {
+    pub(super) fn open_registration(&mut self, mut joiner: Joiner, requests: Vec<RequestId>) {
+        self.check_heir(&mut joiner);
         if let Some(rejection) = self.former_leases_delay_join(joiner.address) {
             return self.reply_to_all(requests, &Answer::Rejected(rejection));
         }

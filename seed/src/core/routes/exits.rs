@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A report replaces only the wait for the member's lease and pause tolerance. The seeds still probe, vote and commit, so a witness cannot
-//! remove a member that answers.
+//! remove a member that answers. A bequest first goes through the log, which shows whether a program holds work.
 
 use coterie_common::base::limits::BALLOTS_MAX;
 use coterie_common::wire::message::{
@@ -17,6 +17,7 @@ use coterie_common::{EventLine, MemberId};
 
 use crate::core::ballot::Proposal;
 use crate::core::effect::SessionId;
+use crate::core::entry::{Applied, Body};
 use crate::core::leader::Suspicion;
 use crate::core::{Counter, Seed};
 
@@ -38,13 +39,18 @@ impl Seed {
 
     /// Verifies a report from a session or from another seed, and keeps it. Returns whether it counts.
     pub(super) fn handle_exit(&mut self, report: &ExitReport) -> bool {
-        let ExitReport { statement, witness, .. } = report;
-        let member = statement.member;
+        let (statement, member) = (&report.statement, report.statement.member);
         // Nothing waits for a removed member, so late copies end here.
         if self.registry.member(member).is_none()
             || !self.can_hold_lease(member) && !self.has_pause_tolerance(member)
         {
             return false;
+        }
+        if self.registry.is_bequest(statement) {
+            if self.cx.bequests.insert(report.clone(), self.cx.now + self.longest_lease()) {
+                self.propose_exit(member);
+            }
+            return true;
         }
         if self.registry.cluster() != Some(statement.cluster)
             || self.registry.member(member).is_none_or(|it| it.life != statement.run_id)
@@ -53,15 +59,33 @@ impl Seed {
             self.cx.count(Counter::ExitsRejected);
             return false;
         }
+        self.record_exit(report);
+        true
+    }
+
+    fn record_exit(&mut self, report: &ExitReport) {
+        let (member, witness) = (report.statement.member, report.witness);
         // The report is useless after a lease. The limit keeps a false one from weakening the member's later leases.
-        let is_new = self.cx.exits.insert(report.clone(), self.cx.now + self.longest_lease());
-        if is_new {
+        if self.cx.exits.insert(report.clone(), self.cx.now + self.longest_lease()) {
             self.cx.count(Counter::ExitsProved);
             let line = EventLine::new("EXIT_PROVED").with("peer", member.address);
             self.cx.log(line.with("incarnation", member.incarnation).show("witness", witness));
-            self.remove_exited(member, *witness);
+            self.remove_exited(member, witness);
         }
-        true
+    }
+
+    /// Proposes the reported bequest of `member`, if this seed leads.
+    fn propose_exit(&mut self, member: MemberId) {
+        if let Some(report) = self.cx.bequests.get(member).filter(|_| self.leadership.leads()).cloned() {
+            self.cx.propose(Body::Exit(Box::new(report)));
+        }
+    }
+
+    /// Ends the wait for a peer whose bequest the log has accepted. A replayed entry is too old for that.
+    pub(super) fn handle_exit_applied(&mut self, index: u64, report: &ExitReport, applied: &Applied) {
+        if *applied == Applied::ExitProved && self.leadership.is_new_entry(index) {
+            self.record_exit(report);
+        }
     }
 
     fn pass_exit_to_leader(&mut self, report: ExitReport) {
@@ -74,6 +98,10 @@ impl Seed {
     pub(super) fn resend_exits(&mut self) {
         for report in self.cx.exits.reports() {
             self.remove_exited(report.statement.member, report.witness);
+            self.pass_exit_to_leader(report);
+        }
+        for report in self.cx.bequests.reports() {
+            self.propose_exit(report.statement.member);
             self.pass_exit_to_leader(report);
         }
     }

@@ -18,6 +18,9 @@ impl Seed {
         let mut part = self.registry.history(query);
         self.registry.attribute_to_outages(&mut part);
         self.registry.attribute_to_deaths(&mut part);
+        if !self.sessions.has_ninth_version(&self.cx, id) {
+            part.events.iter_mut().for_each(|(_, event)| event.program = None);
+        }
         let answer = HistoryMessage::Answer(Box::new(part));
         self.sessions.send(&mut self.cx, id, SessionMessage::History(answer));
     }

@@ -78,6 +78,10 @@ impl Seed {
         self.leader.holder_requests.forget(member);
         if self.can_hold_lease(member) {
             self.voter.leases.record_holder(self.cx.now, member);
+            // The predecessor has ended before this seed learned of the heir, so its renewals end within that lease.
+            if let Some(lease) = self.registry.inherited_lease(member) {
+                self.voter.leases.record_inherited(self.cx.now, member, lease);
+            }
         }
     }
 

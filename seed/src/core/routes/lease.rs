@@ -114,11 +114,12 @@ impl Seed {
         self.registry.longest_lease(self.cx.config.lease)
     }
 
-    /// Returns the longest lease that any seed may have granted `member`, or `None` if it can have none.
+    /// Returns the longest lease that any seed may have granted `member` or its predecessors, or `None` if it can have none.
     pub(super) fn longest_lease_of(&self, member: MemberId) -> Option<Duration> {
         let has_grants =
             self.registry.names_holders() || !self.registry.lease().max(self.cx.config.lease).is_zero();
-        Some(self.registry.lease_limit(member).filter(|_| has_grants)?.min(self.longest_lease()))
+        let own = self.registry.lease_limit(member).filter(|_| has_grants)?.min(self.longest_lease());
+        Some(own.max(self.registry.inherited_lease(member).unwrap_or_default()))
     }
 
     /// Returns whether `member` may have got a lease from any seed.

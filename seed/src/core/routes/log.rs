@@ -96,6 +96,7 @@ impl Seed {
             Body::Lapse { lapse, .. } => self.handle_lapse_applied(index, *lapse, &outcome.applied),
             Body::Reachability(records) => self.handle_reachability_applied(index, records, &outcome.applied),
             Body::Holder { member, .. } => self.expect_holder(*member),
+            Body::Exit(report) => self.handle_exit_applied(index, report, &outcome.applied),
             Body::Lease(_) | Body::SeedDirectory { .. } | Body::Actor(_) => {}
             body @ Body::Upgrade(_) => self.handle_upgrade_applied(index, body, version_before),
             body @ Body::Note(_) => self.handle_note_applied(index, body),
@@ -232,6 +233,7 @@ impl Seed {
         self.presence.record_removal(self.cx.now, id);
         self.voter.handle_member_removed(id);
         self.cx.exits.forget(id);
+        self.cx.bequests.forget(id);
         self.leader.holder_requests.forget(id);
         if let Some(closed) = self.leader.deaths.close(id) {
             self.reply_to_all(closed.requests, &Answer::Recorded { index });
@@ -364,6 +366,8 @@ impl Seed {
             Body::Bootstrap { .. } => self.leadership.handle_bootstrap_failed(),
             // The member's next ping repeats the request.
             Body::Holder { member, .. } => self.leader.holder_requests.forget(member),
+            // The next leader gets the report again.
+            Body::Exit(_) => {}
             // The member presents its token again.
             Body::Renewal { .. } => {}
             // It is proposed again with its request.

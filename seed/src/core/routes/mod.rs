@@ -5,7 +5,7 @@
 //! | Clients | `session`, `rate_limits`, `queries`, `records`, `elections`, `versions` |
 //! | Other seeds and probes | `ballot`, `withholding`, `reachability`, `round_trips` |
 //! | Raft | `log`, `raise`, `seed_set` |
-//! | Leases | `holders`, `lease`, `lease_lapse`, `exits` |
+//! | Leases | `holders`, `lease`, `lease_lapse`, `exits`, `programs` |
 //! | Credentials | `tokens`, `token_renewal`, `revocation`, `operators` |
 //! | Backups, restores and limits | `backup`, `rejoin_period`, `capacity` |
 //! | The cluster's present health | `health_check`, `monitor`, `unserved_work`, `state_digests` |
@@ -29,6 +29,7 @@ mod monitor;
 mod old_package;
 mod operators;
 mod problems;
+mod programs;
 mod queries;
 mod raise;
 mod rate_limits;

@@ -32,6 +32,9 @@ impl Seed {
         let verdicts = self.verdicts(&seeds, &groups, is_confirmed);
         if self.serves_view() {
             problems.extend(self.problems_of_work(own, &reports, groups.clone(), &verdicts, is_confirmed));
+            let mut refused = rules::of_refusals(&reports, &self.registry);
+            refused.retain(|new| problems.iter().all(|it| (&it.kind, &it.key) != (&new.kind, &new.key)));
+            problems.extend(refused);
             problems.extend(self.problem_of_unready_members(&seeds).filter(|_| is_confirmed));
             problems.extend(
                 rules::of_deaths(&self.registry, now).into_iter().chain(rules::of_drains(&self.registry)),

@@ -91,6 +91,7 @@ impl Seed {
                 _ if !self.sessions.contains(id) => {}
                 Query::View => self.sessions.send_whole(&mut self.cx, &self.registry, &self.presence, id),
                 Query::Backup => self.send_backup(id),
+                Query::Inheritance(member, number) => self.send_inheritance(id, member, number),
                 Query::Permit(request) => self.send_permit(id, &request.0, &request.1),
                 Query::Member(member) => {
                     let (epoch, is_member) = (self.registry.epoch(), self.registry.member(member).is_some());

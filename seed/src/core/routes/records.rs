@@ -1,17 +1,33 @@
 //! Routes for the requests that members make about themselves, and for the topics that result from their records.
 
-use coterie_common::base::limits::{CAMPAIGNS_PER_MEMBER_MAX, SUBSCRIPTIONS_MAX, TAG_BYTES_MAX};
+use coterie_common::base::limits::{
+    CAMPAIGNS_PER_MEMBER_MAX, GUARANTEED_CANDIDATES, SUBSCRIPTIONS_MAX, TAG_BYTES_MAX,
+};
 use coterie_common::state::election::check_name;
 use coterie_common::state::record::{Record, RecordAnswer, Topic};
 use coterie_common::state::shard_group::GroupSummary;
 use coterie_common::wire::message::{
-    Answer, CloseReason, ForwardedRequest, OwnAction, OwnRequest, SessionMessage,
+    Answer, CloseReason, ForwardedRequest, OwnAction, OwnRequest, ProgramMessage, SessionMessage,
 };
 use coterie_common::{Epoch, RejectReason, Rejection, tag_bytes};
 
 use crate::core::effect::SessionId;
 use crate::core::forwarding::Caller;
 use crate::core::{Counter, Seed};
+
+/// Returns whether a seed of 0.5.0 would not accept `request`.
+fn needs_ninth_version(request: &OwnRequest) -> bool {
+    let longest_list = match &request.action {
+        OwnAction::Campaigns(update) => update.campaigns.len(),
+        OwnAction::FailedCampaigns { update, failed } => update.campaigns.len().max(failed.len()),
+        OwnAction::Record(update) if let Record::FailingShardGroups(record) = &update.record => {
+            record.candidacies.len().max(record.declined.len()).max(record.failed.len())
+        }
+        OwnAction::Record(update) => update.record.candidacies().len(),
+        OwnAction::Leave(_) | OwnAction::Update(_) | OwnAction::Services(_) => 0,
+    };
+    request.participants.is_some() || longest_list > GUARANTEED_CANDIDATES
+}
 
 impl Seed {
     /// Forwards a request that arrives on the member's own session with its signature. The signature is needed because
@@ -29,10 +45,15 @@ impl Seed {
             OwnAction::Services(update) => update.check().is_ok(),
             OwnAction::Record(update) => update.record.check().is_ok(),
         };
+        let is_valid = is_valid && request.participants.as_ref().is_none_or(|it| it.is_valid());
         let member = request.member();
         // A correct peer checks its request before it sends.
         if !is_valid || !request.claims.is_valid() || self.sessions.member_on(id) != Some(member) {
             return self.cx.count(Counter::FramesOutOfPlace);
+        }
+        // Another seed may have announced the upgrade. The member repeats its request.
+        if needs_ninth_version(&request) && !self.registry.names_holders() {
+            return;
         }
         match self.registry.member(member) {
             Some(known) if request.is_signed_by(known.life) => {
@@ -137,6 +158,14 @@ impl Seed {
         let groups = self.shard_groups();
         self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
         self.send_failures(id);
+        let programs = self.registry.programs_of(groups.iter().flat_map(|it| &it.candidates).map(|it| it.id));
+        if !programs.is_empty() && self.sessions.has_ninth_version(&self.cx, id) {
+            self.sessions.send(
+                &mut self.cx,
+                id,
+                SessionMessage::Program(ProgramMessage::OfCandidacies(programs)),
+            );
+        }
         self.sessions.send(&mut self.cx, id, SessionMessage::ShardGroups(groups));
     }
 }

@@ -135,6 +135,7 @@ impl Seed {
             }
             SessionMessage::Silence(message) => self.handle_silence_message(id, &message),
             SessionMessage::Holder(message) => self.handle_holder_message(id, &message),
+            SessionMessage::Program(message) => self.handle_program_message(id, &message),
             SessionMessage::Operator(message) => self.handle_operator_message(id, message),
             SessionMessage::Problems(message) => self.handle_problem_message(id, &message),
             SessionMessage::Exit(message) => self.handle_exit_message(id, message),

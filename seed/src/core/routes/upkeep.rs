@@ -51,6 +51,7 @@ impl Seed {
         self.cx.emit_warnings();
         self.voter.expire(&self.cx);
         self.cx.exits.expire(self.cx.now);
+        self.cx.bequests.expire(self.cx.now);
         self.voter.silent_members.follow_marks(self.cx.now, self.registry.marks());
         self.forwarding.expire_early(self.cx.now);
         self.sessions.poll_reads(&mut self.cx);

@@ -7,7 +7,7 @@
 //!
 //! Every vote passes through `withhold_if_early` before it is signed. A withheld vote counts as an abstention, and the
 //! leader repeats the ballot. A vote that waits for a grant says when that ends. A revocation has no ballot, so `revocation`
-//! waits for the grant by itself. A proved exit (`exits`) ends both waits, and nothing else ends the wait for a grant.
+//! waits for the grant by itself. A proved exit (`exits`) ends both waits. An heir's join needs neither, because it frees no work.
 
 use std::time::Duration;
 
@@ -19,7 +19,10 @@ use crate::core::{Counter, Seed};
 
 impl Seed {
     /// Turns a yes vote against a member into an abstention while this seed has a reason to wait.
-    pub(super) fn withhold_if_early(&mut self, DraftVote { mut reply, silent_for }: DraftVote) -> VoteReply {
+    pub(super) fn withhold_if_early(
+        &mut self,
+        DraftVote { mut reply, silent_for, is_on_heir }: DraftVote,
+    ) -> VoteReply {
         let member = match reply.vote.subject {
             Subject::Death(dead) => dead,
             Subject::Lapse(lapse) => lapse.member,
@@ -30,7 +33,7 @@ impl Seed {
         if reply.rejection.is_some() || self.registry.member(member).is_none() {
             return reply;
         }
-        let reason = self.reason_to_wait(member, silent_for);
+        let reason = self.reason_to_wait(member, silent_for).filter(|_| !is_on_heir);
         // A vote counts even if the member is no holder, because it may become one. A member within its tolerance has no
         // vote against it yet.
         if reason != Some(RejectReason::PauseTolerance) {

@@ -409,7 +409,11 @@ impl Sessions {
     pub(crate) fn poll_reads(&mut self, cx: &mut Context) {
         for (id, query) in self.reads.take_expired(cx.now) {
             match query {
-                Query::View | Query::Member(_) | Query::Backup | Query::Permit(_) => {
+                Query::View
+                | Query::Member(_)
+                | Query::Inheritance(..)
+                | Query::Backup
+                | Query::Permit(_) => {
                     self.close(cx, id, CloseReason::Rejected(NOT_CAUGHT_UP.to_owned()));
                 }
                 Query::Revocation(_) => {

@@ -19,6 +19,8 @@ pub(crate) enum Query {
     View,
     /// Whether this is still a member.
     Member(MemberId),
+    /// What this member has inherited, with the number of its request.
+    Inheritance(MemberId, u64),
     /// The whole registry.
     Backup,
     /// The lease and the members, on which this revocation depends.

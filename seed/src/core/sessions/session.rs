@@ -21,6 +21,8 @@ pub(super) struct Session {
     pub(super) actor: Option<Box<Actor>>,
     /// The last cluster version that was sent.
     pub(super) sent_cluster_version: Option<Version>,
+    /// The epoch of the last leaders that were sent.
+    pub(super) sent_leaders: Option<Epoch>,
     /// The last digest of its view that the other end sent.
     pub(super) digest: Option<ViewDigest>,
     /// The other end's cluster: `None` before the handshake, and `Some(None)` if it has no cluster yet.
@@ -105,6 +107,7 @@ impl Session {
             build: None,
             actor: None,
             sent_cluster_version: None,
+            sent_leaders: None,
             digest: None,
             cluster: None,
             member: None,

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use coterie_common::base::limits::{
     NON_MEMBER_TOPICS_PER_SECOND, SUBSCRIPTIONS_MAX, WHOLE_TOPICS_PER_SECOND,
 };
-use coterie_common::state::record::{Topic, TopicUpdate};
+use coterie_common::state::record::{Topic, TopicChanges, TopicUpdate};
 use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Epoch, Message};
 
 use super::Sessions;
 use super::rate::RateLimiter;
+use super::session::Session;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::registry::Registry;
@@ -66,9 +67,20 @@ impl Sessions {
         for (topic, (sent, sessions)) in &mut self.subscriptions.started {
             let epoch = registry.records().epoch(topic);
             if epoch != *sent
-                && let Some(message) = push(cx, registry, topic, Some(std::mem::replace(sent, epoch)))
+                && let Some(update) = update(cx, registry, topic, Some(std::mem::replace(sent, epoch)))
             {
-                cx.emit(Effect::SendShared { to: sessions.iter().copied().collect(), message });
+                let has_programs = !update.changes.shards().1.is_empty();
+                let (old, to): (Vec<_>, Vec<_>) =
+                    sessions.iter().copied().partition(|id| has_programs && is_old(cx, self.all.get(id)));
+                if !old.is_empty() {
+                    cx.emit(Effect::SendShared {
+                        to: old,
+                        message: message(without_programs(update.clone())),
+                    });
+                }
+                if !to.is_empty() {
+                    cx.emit(Effect::SendShared { to, message: message(update) });
+                }
             }
         }
     }
@@ -84,7 +96,9 @@ impl Sessions {
             })
         };
         for (to, topic) in waiting.extract_if(.., is_due).collect::<Vec<_>>() {
-            let Some(message) = push(cx, registry, &topic, None) else { continue };
+            let Some(update) = update(cx, registry, &topic, None) else { continue };
+            let message =
+                message(if is_old(cx, self.all.get(&to)) { without_programs(update) } else { update });
             cx.emit(Effect::Send { to, message });
             let epoch = registry.records().epoch(&topic);
             started.entry(topic).or_insert((epoch, BTreeSet::new())).1.insert(to);
@@ -92,10 +106,23 @@ impl Sessions {
     }
 }
 
-fn push(cx: &Context, registry: &Registry, topic: &Topic, since: Option<Epoch>) -> Option<Message> {
-    let (previous, changes) = registry.records().changes(topic, since)?;
+fn update(cx: &Context, registry: &Registry, topic: &Topic, since: Option<Epoch>) -> Option<TopicUpdate> {
+    let (previous, changes) = registry.topic_changes(topic, since)?;
     let epoch = registry.records().epoch(topic);
     let needs_lease = !registry.offered_lease(cx.config.lease).is_zero();
-    let update = TopicUpdate { topic: topic.clone(), previous, epoch, needs_lease, changes };
-    Some(Message::Session(SessionMessage::Topic(Arc::new(update))))
+    Some(TopicUpdate { topic: topic.clone(), previous, epoch, needs_lease, changes })
+}
+
+/// Returns whether the client on `session` cannot read programs.
+fn is_old(cx: &Context, session: Option<&Session>) -> bool {
+    session.is_none_or(|it| !it.has_ninth_version(cx))
+}
+
+fn without_programs(update: TopicUpdate) -> TopicUpdate {
+    let (TopicChanges::ShardGroup(shards) | TopicChanges::ShardGroupWithPrograms(shards, _)) = update.changes;
+    TopicUpdate { changes: TopicChanges::ShardGroup(shards), ..update }
+}
+
+fn message(update: TopicUpdate) -> Message {
+    Message::Session(SessionMessage::Topic(Arc::new(update)))
 }

@@ -2,12 +2,19 @@
 
 use coterie_common::history::Actor;
 use coterie_common::wire::message::{MemberReport, SessionMessage, ViewDigest};
-use coterie_common::{Build, Message, VersionRange};
+use coterie_common::{Build, Message, Version, VersionRange};
 
 use super::Sessions;
+use super::session::Session;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::registry::Registry;
+
+impl Session {
+    pub(super) fn has_ninth_version(&self, cx: &Context) -> bool {
+        Build::versions_of(self.build.as_ref()).max.min(cx.config.max_version) >= Version::NINTH
+    }
+}
 
 impl Sessions {
     /// Checks that the client on a session shares a version with this seed. A JSON client needs none.
@@ -15,6 +22,16 @@ impl Sessions {
         let Some(session) = self.all.get(&id).filter(|session| !session.is_json()) else { return Ok(()) };
         let own = VersionRange::up_to(cx.config.max_version);
         own.negotiate(Build::versions_of(session.build.as_ref())).map(drop)
+    }
+
+    /// Returns whether both ends of a session support version 9.
+    pub(crate) fn has_ninth_version(&self, cx: &Context, id: SessionId) -> bool {
+        self.all.get(&id).is_some_and(|session| session.has_ninth_version(cx))
+    }
+
+    /// Returns whether a native member has a session below version 9.
+    pub(crate) fn has_eighth_member(&self, cx: &Context) -> bool {
+        self.all.values().any(|it| it.member.is_some() && !it.is_json() && !it.has_ninth_version(cx))
     }
 
     /// Records the client's `build`. Only the first statement on a session counts.

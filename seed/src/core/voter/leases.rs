@@ -23,11 +23,16 @@ use coterie_common::{Instant, MemberId};
 /// 100. It is a knob so that a simulation can show the failure without it.
 const FORGOTTEN_FOR: Knob<u32> = Knob::new("FORGOTTEN_FOR", 100).at_least(100);
 
+/// The percentage of a predecessor's lease for which a seed does not vote against its heir. It is a knob for the same reason.
+const INHERITED_FOR: Knob<u32> = Knob::new("INHERITED_FOR", 100).at_least(100);
+
 /// This seed's lease grants, and its open queries to the leader.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leases {
     /// The latest grant to each member.
     grants: BTreeMap<MemberId, Grant>,
+    /// When the leases of each heir's predecessors have ended.
+    inherited: BTreeMap<MemberId, Instant>,
     /// The number of the open query to the leader about each member.
     queries: BTreeMap<MemberId, u64>,
     last_query: u64,
@@ -139,6 +144,11 @@ impl Leases {
         self.grants.entry(member).or_insert(none);
     }
 
+    /// Records that the work of the heir `member` may continue for the `lease` of its predecessor, even if it gets no grant.
+    pub(crate) fn record_inherited(&mut self, now: Instant, member: MemberId, lease: Duration) {
+        self.inherited.entry(member).or_insert(now + lease * INHERITED_FOR.get() / 100);
+    }
+
     /// Returns when `member` has been able to reach this seed for one `lease` without renewing its grant. That is the end
     /// of the grant, unless this seed has stalled or has served no member.
     pub(crate) fn lapses_at(&self, member: MemberId, lease: Duration) -> Instant {
@@ -194,7 +204,8 @@ impl Leases {
     /// a former voter may have granted it.
     pub(crate) fn grant_end(&self, member: MemberId, longest: Duration) -> Instant {
         let forgotten_until = self.counts_since + longest * FORGOTTEN_FOR.get() / 100;
-        self.grants.get(&member).map_or(forgotten_until, |grant| grant.until.max(forgotten_until))
+        let granted = self.grants.get(&member).map(|grant| grant.until);
+        granted.into_iter().chain(self.inherited.get(&member).copied()).fold(forgotten_until, Instant::max)
     }
 
     /// Records that this seed votes for the removal of `member`, or withholds that vote because of its grant. The
@@ -217,6 +228,7 @@ impl Leases {
     /// Drops the state of a removed member.
     pub(super) fn forget(&mut self, member: MemberId) {
         self.grants.remove(&member);
+        self.inherited.remove(&member);
         self.requested.remove(&member);
         self.lapse_proposals.remove(&member);
         self.deferred.remove(&member);

@@ -186,7 +186,7 @@ impl Voter {
         // Reject without a probe, which saves the joiner a connection and the leader the wait.
         if let Err(rejection) = joiner::check(cx, registry, &proposal) {
             let nothing = ProbeResult::unprobed(cx.now);
-            return Some(vote_on_joiner(cx.now, me, &proposal, nothing, Some(rejection)).into());
+            return Some(vote_on_joiner(cx.now, me, &proposal, nothing, Some(rejection)));
         }
         let Joiner { address, run_id, wire, .. } = proposal.joiner;
         // A joiner gets more time, because it may be one of many that start together.
@@ -263,7 +263,7 @@ impl Voter {
             self.unserved.record(cx.now, proposal.dead);
         }
         let reply = vote_on_death(cx.now, inputs.me, proposal, found);
-        DraftVote { reply, silent_for: self.silent_members.silent_for(proposal, found) }
+        DraftVote { reply, silent_for: self.silent_members.silent_for(proposal, found), is_on_heir: false }
     }
 
     /// Returns the pause tolerance of `member`, unless that is zero. A JSON member cannot decline the default, so it gets none.
@@ -501,7 +501,7 @@ impl Voter {
         }
         let outcome = |purpose| match purpose {
             ProbePurpose::Registration(leader, proposal) => {
-                let draft = vote_on_joiner(now, me, &proposal, found, None).into();
+                let draft = vote_on_joiner(now, me, &proposal, found, None);
                 Some(ProbeOutcome::Vote { leader, draft })
             }
             ProbePurpose::Death(leader, proposal) => {

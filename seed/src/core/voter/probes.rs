@@ -160,6 +160,7 @@ impl SeedProbes {
     /// Requests a probe, and returns the order if one must be started. Returns `Ok(None)` if the target is already
     /// being probed or the joiner is queued. Returns the purpose as an error if too many probes are running to open
     /// even one connection.
+    #[expect(clippy::result_large_err, reason = "the error returns the argument")]
     pub(super) fn request(
         &mut self,
         now: Instant,

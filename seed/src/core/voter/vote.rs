@@ -15,11 +15,13 @@ pub(crate) struct DraftVote {
     pub(crate) reply: VoteReply,
     /// How long the member has been silent, if this is a new vote on its death and a pause can explain the finding.
     pub(crate) silent_for: Option<Duration>,
+    /// Whether this is a vote on the join of an heir. The registry rejects that join unless it frees no work.
+    pub(crate) is_on_heir: bool,
 }
 
 impl From<VoteReply> for DraftVote {
     fn from(reply: VoteReply) -> Self {
-        DraftVote { reply, silent_for: None }
+        DraftVote { reply, silent_for: None, is_on_heir: false }
     }
 }
 
@@ -31,7 +33,7 @@ pub(super) fn vote_on_joiner(
     proposal: &RegisterProposal,
     found: ProbeResult,
     rejection: Option<Rejection>,
-) -> VoteReply {
+) -> DraftVote {
     let address = proposal.joiner.address;
     let rejection = rejection.or_else(|| match found.finding {
         Finding::Alive => None,
@@ -47,7 +49,8 @@ pub(super) fn vote_on_joiner(
         Finding::CannotProbe => Some(RejectReason::CannotProbe.into()),
     });
     let subject = Subject::admission(&proposal.joiner, proposal.replaces);
-    vote(now, me, proposal.ballot, subject, found, rejection)
+    let reply = vote(now, me, proposal.ballot, subject, found, rejection);
+    DraftVote { reply, silent_for: None, is_on_heir: proposal.joiner.heir.is_some() }
 }
 
 /// Returns the vote on a death. An inconclusive finding becomes an abstention.

@@ -11,7 +11,8 @@ use coterie_common::base::clock::wall;
 use coterie_common::history::Actor;
 use coterie_common::state::pinned::NEEDS_CREDENTIAL;
 use coterie_common::wire::message::{
-    Class, Credentials, ExitMessage, HolderMessage, Joiner, OperatorMessage, ProblemMessage, SessionMessage,
+    Class, Credentials, ExitMessage, HolderMessage, Joiner, OperatorMessage, ProblemMessage, ProgramMessage,
+    SessionMessage,
 };
 use coterie_common::{Address, Incarnation, Message, PublicKey, RejectReason, Rejection, Token};
 
@@ -199,6 +200,7 @@ impl Access<'_> {
             | SessionMessage::State(_)
             | SessionMessage::Silence(_)
             | SessionMessage::Holder(HolderMessage::ListRequest)
+            | SessionMessage::Program(ProgramMessage::WaitingRequest(_))
             | SessionMessage::Operator(_)
             | SessionMessage::Problems(ProblemMessage::Request | ProblemMessage::List(_))
             | SessionMessage::Exit(ExitMessage::WitnessRequest(_))
@@ -238,6 +240,7 @@ impl Access<'_> {
             | SessionMessage::Relay(_)
             | SessionMessage::Renewal(_)
             | SessionMessage::Transfer(_)
+            | SessionMessage::Program(ProgramMessage::InheritanceRequest(_))
             | SessionMessage::Problems(ProblemMessage::Warnings(_))
             // The core checks the member's signature in it. A supervisor has no other credential.
             | SessionMessage::Exit(ExitMessage::Report(_))

@@ -93,7 +93,7 @@ pub async fn run(
     };
     let (handle, running) = start_on(store, listener, options)?;
     started(&handle)?;
-    until_stopped(running, shutdown, async || handle.stop().await).await
+    until_stopped(running, shutdown, async |()| handle.stop().await).await
 }
 
 /// Opens the data directory, and performs `--force-new-cluster` if that option is set.

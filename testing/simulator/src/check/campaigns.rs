@@ -52,3 +52,10 @@ impl OpenCampaigns {
         self.0.values()
     }
 }
+
+/// Returns whether a peer has refused a program's claim, because it has not inherited that work or does not know yet.
+pub(crate) fn is_refused_claim(rejection: &coterie_common::Rejection) -> bool {
+    ["does not know its inherited work yet", "has not inherited that work"]
+        .iter()
+        .any(|it| rejection.detail.contains(it))
+}

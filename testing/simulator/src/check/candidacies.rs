@@ -67,7 +67,8 @@ impl Candidacies {
         let held = self.holdings.values_mut().filter(|it| it.id == id && it.lost_with.is_none());
         match *event {
             CandidacyEvent::Joined => candidacy.has_joined = true,
-            CandidacyEvent::Granted { member, ref shards } => {
+            CandidacyEvent::Granted { member, ref shards }
+            | CandidacyEvent::Reclaimed { member, ref shards } => {
                 for &(shard, token) in shards {
                     let (group, is_requested, lost_with) = (candidacy.group.clone(), false, None);
                     let holding = Holding { id, group, shard, token, member, is_requested, lost_with };

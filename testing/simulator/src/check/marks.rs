@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 139] = [
+pub const MARKS: [&str; 143] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -144,6 +144,10 @@ pub const MARKS: [&str; 139] = [
     "replacements_proved",
     "exits_proved_by_peer",
     "exits_proved_by_successor",
+    "heirs_joined",
+    "bequests_reported",
+    "shards_reclaimed",
+    "claims_refused",
     "exits_proved_by_supervisor",
     "exit_reports_lost",
     "exit_reports_ignored_as_late",

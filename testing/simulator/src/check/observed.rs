@@ -133,6 +133,10 @@ pub enum Observed<'a> {
     Active { member: MemberId, until: Instant },
     /// A witness has the proof that the process of this member has ended. Its report may still get lost.
     ExitProved { member: MemberId, run_id: RunId },
+    /// A program may act on this work of an election or a group `until` then, whatever its peer does. A leadership is shard 0.
+    WorkingWithoutPeer { name: &'a str, work: &'a [(u32, u64)], until: Instant },
+    /// A program asks its peer for the work that it still does.
+    Reclaiming { name: &'a str, work: &'a [(u32, u64)] },
     /// A node logged an event.
     Logged { by: Host, line: &'a EventLine },
     /// A node logged a warning.

@@ -156,7 +156,7 @@ impl Truth {
         shard_groups.clear();
         let failures = groups.failures();
         for summary in groups.summaries(Timestamp::default()) {
-            let table = Arc::new(groups.table(&summary.name));
+            let table = Arc::new(registry.shard_table(&summary.name));
             let tables = shard_tables.entry(summary.name.clone()).or_default();
             tables.entry(summary.epoch).or_insert_with(|| Arc::clone(&table));
             let has_declines = failures.iter().any(|it| it.name == summary.name);
@@ -179,7 +179,9 @@ impl Truth {
     /// latest state counts, because its earlier epochs are not recorded.
     pub(crate) fn has_topic(&self, topic: &Topic, state: &TopicState) -> bool {
         match self.shard_table_at(&topic.name, state.epoch) {
-            Some(table) => state.shard_table() == Some(table),
+            Some(table) => state
+                .shard_table()
+                .is_some_and(|it| it.count() == table.count() && it.owners().eq(table.owners())),
             None => {
                 state.shard_table() == Some(&ShardTable::default())
                     && state.epoch == self.registry().records().epoch(topic)
@@ -187,10 +189,20 @@ impl Truth {
         }
     }
 
-    /// Returns whether the present history has granted `shard` of `group` to `member` with `token`.
+    /// Returns whether the present history has granted `shard` of `group` to `member` with `token`, or has let it inherit that.
     pub fn has_granted(&self, group: &str, shard: u32, member: MemberId, token: u64) -> bool {
-        let owner = self.shard_table_at(group, Epoch(token)).and_then(|table| table.owner(shard));
+        let owner = self
+            .shard_table_at(group, Epoch(token.max(member.incarnation.0)))
+            .and_then(|table| table.owner(shard));
         owner.is_some_and(|it| (it.candidate.member, it.token) == (member, token))
+    }
+
+    /// Returns the predecessor and the heir, if the last entry has moved work from one to the other.
+    pub(crate) fn last_inheritance(&self) -> Option<(MemberId, MemberId)> {
+        let (registry, epoch) = (self.registry(), Epoch(self.registry().applied()));
+        let heir = registry.at(*self.history.changes.get(&epoch)?.first()?)?.id;
+        registry.inherited_lease(heir).filter(|_| heir.incarnation.0 == epoch.0)?;
+        self.history.ended.iter().find(|(_, (at, _))| *at == epoch).map(|(former, _)| (*former, heir))
     }
 
     /// Returns the leaders that the log produced at `epoch`.

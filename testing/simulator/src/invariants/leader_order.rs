@@ -1,6 +1,6 @@
 //! The log makes candidates lead in the order of their commits. A campaign ends only when its member ends it, is removed
 //! or has long had no lease, so a later campaign never displaces a leader. Each new leader has a higher token than the
-//! previous one, also after a recovery that loses entries.
+//! previous one, also after a recovery that loses entries. An heir takes the places and the tokens of its predecessor.
 //!
 //! The ground truth runs the seeds' own registry, so this checks each change of that registry against these rules.
 
@@ -103,6 +103,10 @@ impl Invariant for LeaderOrder {
                 };
             }
             Observed::Committed { index, .. } => {
+                if let Some((former, heir)) = truth.last_inheritance() {
+                    let all = self.before.values_mut().flatten().chain(self.latest.values_mut());
+                    all.filter(|it| it.member == former).for_each(|it| it.member = heir);
+                }
                 for election in self.before.keys().chain(registry.campaigns().keys()) {
                     self.check_queue(election, *index, registry)?;
                 }

@@ -1,5 +1,5 @@
 //! All nodes name the same leaders at the same epoch of the leaders. A peer leads only with a campaign that the log has
-//! put first, and no two campaigns lead with one token.
+//! put first, and no two campaigns lead with one token, unless a program reclaims it.
 //!
 //! A peer that ran during a restore of all seeds may still act on the leaders of the discarded history. After a
 //! recovery that loses entries, it may do so only until it has followed the successor.
@@ -75,6 +75,9 @@ impl Invariant for LeadersAgree {
             }
             Observed::CampaignChanged { id, state: &CampaignState::Leading { member, token, .. } } => {
                 return self.check_leader(id, member, token, truth);
+            }
+            Observed::Reclaiming { name, work: &[(_, token)] } => {
+                self.holders.remove(&(name.to_owned(), token));
             }
             Observed::SeedsRestored { .. } => self.holders.clear(),
             _ => {}

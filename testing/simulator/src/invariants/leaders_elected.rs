@@ -10,7 +10,7 @@ use coterie_common::{Address, Instant};
 use coterie_peer::core::CampaignState;
 use coterie_seed::core::Registry;
 
-use crate::check::campaigns::OpenCampaigns;
+use crate::check::campaigns::{OpenCampaigns, is_refused_claim};
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
 use crate::check::processes::Processes;
@@ -55,6 +55,7 @@ impl Invariant for LeadersElected {
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
         if let Observed::CampaignChanged { state: CampaignState::Rejected(rejection), .. } = *observed
             && !is_by_token(rejection)
+            && !is_refused_claim(rejection)
         {
             return Err(format!("a valid campaign was rejected: {rejection}"));
         }

@@ -35,6 +35,7 @@ mod old_members;
 mod one_history;
 mod overlay;
 mod pause_tolerance;
+mod programs_exclusive;
 mod proportion;
 mod renewals;
 mod restores;
@@ -107,6 +108,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<shard_tokens::ShardTokens>::default(),
         Box::<shards_kept::ShardsKept>::default(),
         Box::<shards_exclusive::ShardsExclusive>::default(),
+        Box::<programs_exclusive::ProgramsExclusive>::default(),
         Box::<shards_assigned::ShardsAssigned>::default(),
         Box::<idle_shards::IdleShards>::default(),
         Box::<shard_moves::ShardMoves>::default(),

@@ -96,6 +96,13 @@ impl Invariant for ShardMoves {
             Observed::Committing { .. } => self.before.clone_from(truth.shard_groups()),
             Observed::Committed { .. } => {
                 let before = std::mem::take(&mut self.before);
+                // An heir releases the shards that no program reclaims.
+                if let Some((_, heir)) = truth.last_inheritance() {
+                    for (name, group) in truth.shard_groups() {
+                        let inherited = group.table.owners().filter(|(_, it)| it.candidate.member == heir);
+                        self.unasked.extend(inherited.map(|(shard, it)| (name.clone(), shard, it.token)));
+                    }
+                }
                 self.checked.retain(|name, _| truth.shard_groups().contains_key(name));
                 for (name, after) in truth.shard_groups() {
                     match before.get(name).filter(|before| before.table.count() == after.table.count()) {

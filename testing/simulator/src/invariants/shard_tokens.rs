@@ -38,6 +38,12 @@ fn owners(truth: &Truth) -> Owners {
 
 impl ShardTokens {
     fn check_log(&mut self, truth: &Truth) -> Result<(), String> {
+        if let Some((former, heir)) = truth.last_inheritance() {
+            self.latest
+                .values_mut()
+                .filter(|(id, _)| id.member == former)
+                .for_each(|(id, _)| id.member = heir);
+        }
         for (shard, owner) in owners(truth) {
             if let Some(previous) = self.latest.insert(shard.clone(), owner)
                 && previous != owner

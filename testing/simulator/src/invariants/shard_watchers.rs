@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use coterie_common::state::record::{Topic, TopicState};
 use coterie_common::state::shard_group::ShardTable;
 use coterie_common::wire::message::SessionMessage;
-use coterie_common::{Address, Instant, Message};
+use coterie_common::{Address, Instant, Message, Version};
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
@@ -21,19 +21,26 @@ pub(super) struct ShardWatchers {
     watched: BTreeSet<(Address, String)>,
     /// The groups that each peer has joined or watched so far.
     used: BTreeSet<(Address, String)>,
+    /// The hosts that have had a program below version 9. Such a peer learns the owners without their programs.
+    old: BTreeSet<Address>,
 }
 
-fn compare(
-    peer: Address,
-    group: &str,
-    state: &TopicState,
-    logged: Option<&ShardTable>,
-) -> Result<(), String> {
-    let (epoch, table) = (state.epoch, state.shard_table().filter(|table| table.count() > 0));
-    if table == logged {
-        Ok(())
-    } else {
-        Err(format!("{peer} sees {table:?} in {group} at epoch {epoch}, but the log has {logged:?}"))
+impl ShardWatchers {
+    fn compare(
+        &self,
+        peer: Address,
+        group: &str,
+        state: &TopicState,
+        logged: Option<&ShardTable>,
+    ) -> Result<(), String> {
+        let (epoch, table) = (state.epoch, state.shard_table().filter(|table| table.count() > 0));
+        let has_same_owners =
+            table.zip(logged).is_some_and(|(a, b)| a.count() == b.count() && a.owners().eq(b.owners()));
+        if table == logged || has_same_owners && self.old.contains(&peer) {
+            Ok(())
+        } else {
+            Err(format!("{peer} sees {table:?} in {group} at epoch {epoch}, but the log has {logged:?}"))
+        }
     }
 }
 
@@ -51,11 +58,14 @@ impl Invariant for ShardWatchers {
                 self.watched.insert((peer, group.to_owned()));
             }
             Observed::Watching { peer, group, .. } => drop(self.watched.remove(&(peer, group.to_owned()))),
+            Observed::Installed { host, max_version } if max_version < Version::NINTH => {
+                self.old.insert(host.address());
+            }
             Observed::Started { host } => self.watched.retain(|(peer, _)| *peer != host.address()),
             Observed::OwnersChanged { peer, group, state }
                 if !self.survivors.may_have_other_history(peer, truth) =>
             {
-                return compare(peer, group, state, truth.shard_table_at(group, state.epoch));
+                return self.compare(peer, group, state, truth.shard_table_at(group, state.epoch));
             }
             Observed::FrameReceived {
                 by, message: Message::Session(SessionMessage::Topic(update)), ..
@@ -71,9 +81,9 @@ impl Invariant for ShardWatchers {
         self.watched.iter().find_map(|(peer, group)| {
             let core = processes.peers.iter().find(|(address, _)| address == peer)?.1?;
             match core.topic(&Topic::shard_group(group)) {
-                Some(state) => {
-                    compare(*peer, group, state, truth.shard_groups().get(group).map(|it| &*it.table)).err()
-                }
+                Some(state) => self
+                    .compare(*peer, group, state, truth.shard_groups().get(group).map(|it| &*it.table))
+                    .err(),
                 None => Some(format!("{peer} watches {group}, and has no state of it")),
             }
         })

@@ -17,6 +17,7 @@ use coterie_peer::core::CandidacyEvent;
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload};
 
+use crate::check::campaigns::is_refused_claim;
 use crate::check::candidacies::{Candidacies, Holding, OpenCandidacy};
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
@@ -126,6 +127,7 @@ impl Invariant for ShardsAssigned {
                 if !has_other_count
                     && !rejection.detail.contains("coterie upgrade")
                     && !is_by_token(rejection)
+                    && !is_refused_claim(rejection)
                 {
                     return Err(format!("a valid candidacy was rejected: {rejection}"));
                 }

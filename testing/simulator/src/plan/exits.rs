@@ -53,7 +53,7 @@ pub(super) fn generate(plan: &mut Plan) -> Vec<(u64, Fault)> {
             plan.swarm.witnesses.insert(peer, witness);
         }
     }
-    crashes(rng, plan)
+    crashes(rng, plan, &Vec::from_iter(plan.swarm.witnesses.keys().copied()))
 }
 
 fn witness(rng: &mut ChaCha8Rng, swarm: &Swarm, peer: usize) -> WitnessPlan {
@@ -75,10 +75,9 @@ fn witness(rng: &mut ChaCha8Rng, swarm: &Swarm, peer: usize) -> WitnessPlan {
     WitnessPlan { kind, delays: (0..reports).map(delay).collect() }
 }
 
-/// Generates crashes and crash loops of witnessed peers. Most are close to a fault that changes the seeds.
-fn crashes(rng: &mut ChaCha8Rng, plan: &Plan) -> Vec<(u64, Fault)> {
+/// Generates crashes and crash loops of some `peers`. Most are close to a fault that changes the seeds.
+pub(super) fn crashes(rng: &mut ChaCha8Rng, plan: &Plan, peers: &[usize]) -> Vec<(u64, Fault)> {
     let until = plan.swarm.chaos.as_millis() as u64;
-    let peers: Vec<usize> = plan.swarm.witnesses.keys().copied().collect();
     let changes: Vec<u64> =
         plan.faults.iter().filter(|(_, it)| changes_seeds(it)).map(|(at, _)| *at).collect();
     let mut faults = Vec::new();

@@ -205,6 +205,14 @@ pub enum InjectedBug {
     GrantsExceedRecord,
     /// A witness reports the exit of a process that is only paused or cut off.
     LiveProcessReported,
+    /// A seed also lists an heir's work in the next heir's inheritance, and the program reclaims it at both peers.
+    WorkInheritedTwice,
+    /// An heir gives up the work that no program has reclaimed, without waiting for its renewal.
+    HeirsIgnoreRenewals,
+    /// The seeds move the work of an heir when its own lease ends, although its predecessor's was longer.
+    HeirsInheritNoLease,
+    /// A peer with programs signs an ordinary exit statement.
+    ProgramsEndWithPeer,
 }
 
 impl InjectedBug {
@@ -230,6 +238,7 @@ impl InjectedBug {
             ],
             InjectedBug::RecentTrafficIgnored => &[("RECENT_FRAME", 0.0), ("RECENT_TRAFFIC_WINDOW", 0.0)],
             InjectedBug::NoRemovalSlowdown => &[("REJOINS_MIN", 1e6)],
+            InjectedBug::HeirsInheritNoLease => &[("INHERITED_FOR", 0.0)],
             InjectedBug::RestartsIgnoreLeases => &[("FORGOTTEN_FOR", 0.0)],
             InjectedBug::PausesIgnoreVacancy => &[("VACANT_WORK_PACE", 1e3)],
             InjectedBug::VotesIgnoreTolerance => &[("TOLERATED_PERCENT", 0.0)],
@@ -302,6 +311,14 @@ impl InjectedBug {
         InjectedBug::ResignsBeforeStopping,
         InjectedBug::RecoveryIgnoresLeases,
         InjectedBug::LossesIgnoreDeadline,
+    ];
+
+    /// The bugs that each omit one rule of an inheritance. The scenarios in `testing/simulator/tests/programs.rs` detect them.
+    pub const INHERITANCE_RULES: [InjectedBug; 4] = [
+        InjectedBug::WorkInheritedTwice,
+        InjectedBug::HeirsIgnoreRenewals,
+        InjectedBug::HeirsInheritNoLease,
+        InjectedBug::ProgramsEndWithPeer,
     ];
 
     /// The bugs that each omit one rule of a recovery. The scenarios in `testing/simulator/tests/recoveries.rs` detect
@@ -388,6 +405,7 @@ impl FromStr for InjectedBug {
                 .chain(InjectedBug::LEASE_WAIT_RULES)
                 .chain(InjectedBug::HISTORY_CHECK)
                 .chain(InjectedBug::HANDOVER_RULES)
+                .chain(InjectedBug::INHERITANCE_RULES)
                 .chain(InjectedBug::RECOVERY_RULES)
                 .chain(InjectedBug::LAPSE_RULES)
                 .chain(InjectedBug::FAILURE_RULES)

@@ -11,6 +11,7 @@ mod holders;
 pub mod injected_bug;
 pub mod knobs;
 mod leases;
+pub mod programs;
 mod recoveries;
 mod resubmissions;
 pub(crate) mod script;
@@ -106,6 +107,8 @@ impl Plan {
             plan.faults.extend(crashes);
             let races = holders::generate(&mut plan);
             plan.faults.extend(races);
+            let restarts = programs::generate(&mut plan);
+            plan.faults.extend(restarts);
             plan.faults.sort_by_key(|(at, _)| *at);
         }
         plan

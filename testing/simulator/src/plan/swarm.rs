@@ -180,6 +180,9 @@ pub struct Swarm {
     /// The witness of each peer that has one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub witnesses: BTreeMap<usize, WitnessPlan>,
+    /// The programs of each peer that has some.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub programs: BTreeMap<usize, super::programs::Programs>,
     /// Whether a peer that starts gets the last complete view of an earlier process, as from `--state-dir`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub saves_views: bool,
@@ -245,6 +248,7 @@ impl Swarm {
             teams: Vec::new(),
             pause_tolerances: BTreeMap::new(),
             witnesses: BTreeMap::new(),
+            programs: BTreeMap::new(),
             saves_views: false,
         };
         // Sampled last, so that the plans that tests name by RNG seed do not change.
@@ -314,6 +318,7 @@ impl Swarm {
             teams: Vec::new(),
             pause_tolerances: BTreeMap::new(),
             witnesses: BTreeMap::new(),
+            programs: BTreeMap::new(),
             saves_views: false,
         }
     }

@@ -6,6 +6,7 @@ use coterie_peer::core::{CampaignId, CampaignState, Input, LossReason};
 
 use super::Simulation;
 use super::phases::RunPhase;
+use super::programs::{CLAIM_AGAIN_AFTER, WorkId};
 use super::queue::SimEvent;
 use crate::check::observed::Observed;
 use crate::model::host::Host;
@@ -45,7 +46,11 @@ impl Simulation {
             if let Some(state) = self.tamper_with_new_campaign(index, &election) {
                 self.note_campaign(index, id, &state);
             }
-            self.step_peer(index, start, Input::Campaign(id, election));
+            let input = match self.start_program(index, WorkId::Campaign(id), &election) {
+                Some(program) => Input::ProgramCampaign(id, election, program),
+                None => Input::Campaign(id, election),
+            };
+            self.step_peer(index, start, input);
         }
     }
 
@@ -54,6 +59,8 @@ impl Simulation {
         if self.plan.injected_bug != Some(InjectedBug::ResignsBeforeStopping) {
             self.observe(&Observed::Resigning { id });
         }
+        self.stop_work(WorkId::Campaign(id), None);
+        self.end_program(WorkId::Campaign(id));
         self.step_peer(index, self.peers[index].start, Input::Resign(id));
     }
 
@@ -68,6 +75,23 @@ impl Simulation {
     /// Handles the new state of a campaign. Its task campaigns again after a loss or a rejection.
     pub(super) fn note_campaign(&mut self, index: usize, id: CampaignId, state: &CampaignState) {
         self.observe(&Observed::CampaignChanged { id, state });
+        let work = WorkId::Campaign(id);
+        let claims_again = match state {
+            CampaignState::Waiting => false,
+            CampaignState::Leading { token, .. } => {
+                self.clients.record_work(work, &[(0, *token)]);
+                false
+            }
+            CampaignState::Lost(reason) => {
+                // The shell lets the core leave only after the programs have stopped.
+                if *reason == LossReason::Left {
+                    self.stop_work(work, None);
+                }
+                self.end_program(work);
+                false
+            }
+            CampaignState::Rejected(rejection) => self.reject_program(work, rejection),
+        };
         let marks = &mut self.tally.marks;
         let pause = match state {
             CampaignState::Waiting => return,
@@ -76,6 +100,7 @@ impl Simulation {
                 marks.hit(&format!("campaigns_lost_{reason}"));
                 (!matches!(reason, LossReason::Left | LossReason::Resigned)).then_some(AFTER_LOSS)
             }
+            CampaignState::Rejected(_) if claims_again => Some(CLAIM_AGAIN_AFTER),
             // A token may refuse a campaign forever, so the task stops trying when fault injection ends.
             CampaignState::Rejected(_) => matches!(self.phase, RunPhase::Chaos).then_some(AFTER_REJECTION),
         };

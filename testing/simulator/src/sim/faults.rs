@@ -231,6 +231,7 @@ impl Simulation {
             Host::Peer(index) => {
                 self.peers[index].is_powered_off = true;
                 self.statements.forget_host(index);
+                self.power_programs_off(index);
             }
             Host::Seed(index) => self.seeds[index].process.is_powered_off = true,
         }
@@ -239,6 +240,7 @@ impl Simulation {
     fn forget_process(&mut self, host: Host) {
         match host {
             Host::Peer(index) => {
+                self.orphan_programs(index);
                 if let Some(core) = self.peers[index].core.take() {
                     let saved = self.view_savers.remove(&index).then(|| core.view_to_save()).flatten();
                     self.saved_views.extend(saved.map(|saved| (index, saved)));

@@ -1,7 +1,7 @@
 //! The simulation and its event loop.
 //!
 //! [`Simulation`] consists of parts that own their state: `queue`, `traffic`, `load`, `seed_host`, `operator`,
-//! `broadcasts`, `applications`, `workers`, `witnesses` and `tally`. The other submodules handle events, which involves
+//! `broadcasts`, `applications`, `workers`, `programs`, `witnesses` and `tally`. The other submodules handle events, which involves
 //! several parts: they perform the cores' effects, model Raft and apply faults.
 
 mod applications;
@@ -21,6 +21,7 @@ mod operator;
 mod peers;
 mod phases;
 mod probing;
+mod programs;
 mod queue;
 mod raft;
 mod recovery;
@@ -99,6 +100,7 @@ pub struct Simulation {
     applications: Applications,
     workers: Workers,
     statements: Statements,
+    clients: programs::Programs,
     /// The last complete view of each peer that has ended, if the plan saves views.
     saved_views: BTreeMap<usize, coterie_peer::core::SavedView>,
     /// The peers whose running program saves its view.
@@ -132,6 +134,7 @@ impl Simulation {
             applications: Applications::default(),
             workers: Workers::default(),
             statements: Statements::default(),
+            clients: programs::Programs::default(),
             saved_views: BTreeMap::new(),
             view_savers: BTreeSet::new(),
             checker,

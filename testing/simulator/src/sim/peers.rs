@@ -30,6 +30,7 @@ impl Simulation {
         if self.peers[index].core.is_some() {
             return;
         }
+        let (programs, bequest) = (self.plan.swarm.programs.get(&index).copied(), self.find_bequest(index));
         let config = Config {
             seeds: (0..self.plan.swarm.seeds).map(|seed| Host::Seed(seed).address().to_string()).collect(),
             overlay: self.plan.swarm.overlay,
@@ -46,7 +47,13 @@ impl Simulation {
             started: Timestamp::default().after(self.now.since(Instant::START)),
             hand_over_timeout: HAND_OVER_TIMEOUT,
             pause_tolerance: self.plan.swarm.pause_tolerances.get(&index).copied(),
-            lease: self.plan.swarm.lease_of(index),
+            lease: bequest
+                .as_ref()
+                .and(programs)
+                .and_then(|it| it.later_lease)
+                .or(self.plan.swarm.lease_of(index)),
+            serves_programs: programs.is_some(),
+            bequest,
             ..Config::default()
         };
         let rng_seed = self.entropy();
@@ -111,7 +118,8 @@ impl Simulation {
     }
 
     /// Runs one step of a peer, performs its effects, and returns the work that they cost.
-    pub(super) fn take_peer_step(&mut self, index: usize, input: Input) -> Work {
+    pub(super) fn take_peer_step(&mut self, index: usize, mut input: Input) -> Work {
+        self.tamper_with_inheritance(index, &mut input);
         let process = &mut self.peers[index];
         let start = process.start;
         let session_slot = if let Input::Session { seed, .. } = &input { Some(*seed) } else { None };
@@ -320,6 +328,7 @@ impl Simulation {
         let process = &self.peers[index];
         let Some(member) = process.core.as_ref().and_then(Peer::member) else { return };
         let until = activity.map_or(Instant::START, |activity| process.to_sim_time(activity.until));
+        self.clients.record_lease(index, until);
         self.observe(&Observed::Active { member, until });
     }
 

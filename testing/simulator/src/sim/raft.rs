@@ -412,6 +412,8 @@ impl Simulation {
         use coterie_seed::core::entry::Body;
         match &entry.body {
             Body::Deaths(records) if records.len() > 1 => self.tally.marks.hit("deaths_together"),
+            Body::Join { joiner, .. } if joiner.heir.is_some() => self.tally.marks.hit("heirs_joined"),
+            Body::Exit(_) => self.tally.marks.hit("bequests_reported"),
             Body::Join { replaces, .. } if replaces.0 > 0 => self.tally.marks.hit("replacements"),
             Body::Upgrade(coterie_common::Version::OLDEST) => self.tally.marks.hit("outdated_logs_raised"),
             Body::Upgrade(_) => self.tally.marks.hit("upgrades_committed"),

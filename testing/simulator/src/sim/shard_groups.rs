@@ -8,6 +8,7 @@ use coterie_peer::core::{CandidacyEvent, CandidacyId, CandidacyRequest, Input, L
 
 use super::Simulation;
 use super::phases::RunPhase;
+use super::programs::{CLAIM_AGAIN_AFTER, WorkId};
 use super::queue::SimEvent;
 use super::workers::Release;
 use crate::check::observed::Observed;
@@ -67,7 +68,8 @@ impl Simulation {
             }
             let group = group_name(group);
             self.observe(&Observed::JoiningGroup { peer: self.peers[index].address, id, group: &group });
-            self.request(index, id, CandidacyRequest::Join { group, shards });
+            let program = self.start_program(index, WorkId::Candidacy(id), &group);
+            self.request(index, id, CandidacyRequest::Join { group, shards, program });
         }
     }
 
@@ -95,6 +97,16 @@ impl Simulation {
     pub(super) fn note_candidacy(&mut self, index: usize, id: CandidacyId, mut event: CandidacyEvent) {
         self.tamper_with_candidacy(id, &mut event);
         self.observe(&Observed::CandidacyChanged { id, event: &event });
+        let (work, mut claims_again) = (WorkId::Candidacy(id), false);
+        match &event {
+            CandidacyEvent::Granted { shards, .. } => self.clients.record_work(work, shards),
+            CandidacyEvent::Rejected(rejection) => claims_again = self.reject_program(work, rejection),
+            CandidacyEvent::Withdrawn | CandidacyEvent::Stopped => self.end_program(work),
+            CandidacyEvent::Lost(_) => self.clients.record_loss(work),
+            CandidacyEvent::Joined
+            | CandidacyEvent::Reclaimed { .. }
+            | CandidacyEvent::ReleaseRequested(_) => {}
+        }
         let Some(candidacy) = self.workers.candidacy(id) else { return };
         let marks = &mut self.tally.marks;
         match event {
@@ -107,6 +119,10 @@ impl Simulation {
                 marks.hit("shards_granted");
                 candidacy.kept.extend(shards);
                 self.release_failing(index, id);
+            }
+            CandidacyEvent::Reclaimed { shards, .. } => {
+                marks.hit("shards_reclaimed");
+                candidacy.kept.extend(shards);
             }
             CandidacyEvent::ReleaseRequested(shards) => {
                 marks.hit("shards_requested");
@@ -131,8 +147,12 @@ impl Simulation {
             CandidacyEvent::Rejected(_) => {
                 marks.hit("candidacies_rejected");
                 self.workers.end_candidacy(id);
-                if matches!(self.phase, RunPhase::Chaos) && self.workers.begin_retry(index) {
-                    self.after(AFTER_REJECTION, SimEvent::CandidaciesDue(index));
+                if (claims_again || matches!(self.phase, RunPhase::Chaos)) && self.workers.begin_retry(index)
+                {
+                    self.after(
+                        if claims_again { CLAIM_AGAIN_AFTER } else { AFTER_REJECTION },
+                        SimEvent::CandidaciesDue(index),
+                    );
                 }
             }
         }
@@ -191,6 +211,7 @@ impl Simulation {
             return self.after(WHILE_PAUSED, SimEvent::ReleaseDue(release));
         }
         self.observe(&Observed::ShardsReleased { id, shards });
+        self.stop_work(WorkId::Candidacy(id), Some(shards));
         self.request(peer, id, CandidacyRequest::Release(shards.clone()));
         self.workers.record_release(release);
     }

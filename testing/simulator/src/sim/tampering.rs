@@ -208,7 +208,8 @@ impl Simulation {
                 SessionMessage::Own(OwnRequest { action: OwnAction::Services(update), .. }),
             ) if update.advertisement.is_draining => return None,
             (InjectedBug::GrantsShareToken, SessionMessage::Topic(update)) => {
-                let TopicChanges::ShardGroup(changes) = &mut Arc::make_mut(update).changes;
+                let (TopicChanges::ShardGroup(changes) | TopicChanges::ShardGroupWithPrograms(changes, _)) =
+                    &mut Arc::make_mut(update).changes;
                 changes.owned.iter_mut().flat_map(|(_, grants)| grants).for_each(|grant| grant.token = 1);
             }
             (InjectedBug::QuotasIgnored, SessionMessage::Register(joiner)) => {
@@ -222,7 +223,8 @@ impl Simulation {
             (InjectedBug::ShardPushLeavesOneOut, SessionMessage::Topic(update))
                 if update.previous.is_some() =>
             {
-                let TopicChanges::ShardGroup(changes) = &mut Arc::make_mut(update).changes;
+                let (TopicChanges::ShardGroup(changes) | TopicChanges::ShardGroupWithPrograms(changes, _)) =
+                    &mut Arc::make_mut(update).changes;
                 changes.owned.pop();
             }
             (

@@ -52,7 +52,11 @@ impl Simulation {
         let is_current =
             |it: &ExitStatement| (it.cluster, it.member, it.run_id) == (cluster, member, core.run_id());
         if !self.statements.running.get(&index).is_some_and(is_current) {
-            self.statements.running.insert(index, ExitStatement::new(cluster, member, &core.key()));
+            let is_ordinary = self.plan.injected_bug == Some(InjectedBug::ProgramsEndWithPeer);
+            let own = core.exit_statement().filter(|_| !is_ordinary);
+            self.statements
+                .running
+                .insert(index, own.unwrap_or_else(|| ExitStatement::new(cluster, member, &core.key())));
         }
     }
 

@@ -98,6 +98,7 @@ impl Timeline {
             CandidacyEvent::Joined
             | CandidacyEvent::ReleaseRequested(_)
             | CandidacyEvent::Withdrawn
+            | CandidacyEvent::Reclaimed { .. }
             | CandidacyEvent::Stopped => {}
         }
     }

@@ -273,7 +273,7 @@ pub fn leaders(words: Words<'_>) -> Leaders {
             Campaign { member: id(member), number: number(campaign), token: number(token) },
         ))
     };
-    Leaders { epoch: Epoch(number(words.at(0))), elections: words.0.iter().filter_map(leader).collect() }
+    Leaders::new(Epoch(number(words.at(0))), words.0.iter().filter_map(leader).collect())
 }
 
 pub fn show_leaders(leaders: &Leaders) -> String {

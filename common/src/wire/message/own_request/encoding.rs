@@ -1,5 +1,5 @@
-//! The serialized form of a member's request. Claims travel in a further variant of the action, so a request without
-//! them keeps its released bytes and its signature.
+//! The serialized form of a member's request. Claims and participants travel in further variants of the action, so a request
+//! without them keeps its released bytes and its signature.
 
 use std::borrow::Cow::{self, Borrowed};
 
@@ -7,6 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{OwnAction, OwnRequest, TagUpdate};
 use crate::base::binary::to_bytes;
+use crate::state::program::Participants;
 use crate::state::record::RecordUpdate;
 use crate::wire::message::history::Claims;
 use crate::{CampaignUpdate, MemberId, Proof, ServiceUpdate};
@@ -18,7 +19,7 @@ struct Request<'a> {
     proof: Cow<'a, Proof>,
 }
 
-/// The variants of [`OwnAction`] in their order, and one for an action with claims.
+/// The variants of [`OwnAction`] in their order, and those for an action with claims or participants.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "OwnAction")]
 enum Action<'a> {
@@ -29,11 +30,15 @@ enum Action<'a> {
     Record(Cow<'a, RecordUpdate>),
     FailedCampaigns { update: Cow<'a, CampaignUpdate>, failed: Cow<'a, [u64]> },
     WithClaims(Cow<'a, OwnAction>, Cow<'a, Claims>),
+    WithParticipants(Cow<'a, OwnAction>, Cow<'a, Claims>, Cow<'a, Participants>),
 }
 
 impl<'a> Action<'a> {
-    fn of(action: &'a OwnAction, claims: &'a Claims) -> Self {
+    fn of(action: &'a OwnAction, claims: &'a Claims, participants: Option<&'a Participants>) -> Self {
         match action {
+            _ if let Some(all) = participants => {
+                Action::WithParticipants(Borrowed(action), Borrowed(claims), Borrowed(all))
+            }
             _ if !claims.is_empty() => Action::WithClaims(Borrowed(action), Borrowed(claims)),
             OwnAction::Leave(member) => Action::Leave(*member),
             OwnAction::Update(update) => Action::Update(Borrowed(update)),
@@ -46,9 +51,12 @@ impl<'a> Action<'a> {
         }
     }
 
-    fn into_parts(self) -> (OwnAction, Claims) {
+    fn into_parts(self) -> (OwnAction, Claims, Option<Box<Participants>>) {
         let action = match self {
-            Action::WithClaims(action, claims) => return (action.into_owned(), claims.into_owned()),
+            Action::WithClaims(action, claims) => return (action.into_owned(), claims.into_owned(), None),
+            Action::WithParticipants(action, claims, all) => {
+                return (action.into_owned(), claims.into_owned(), Some(Box::new(all.into_owned())));
+            }
             Action::Leave(member) => OwnAction::Leave(member),
             Action::Update(update) => OwnAction::Update(update.into_owned()),
             Action::Campaigns(update) => OwnAction::Campaigns(update.into_owned()),
@@ -58,26 +66,33 @@ impl<'a> Action<'a> {
                 OwnAction::FailedCampaigns { update: update.into_owned(), failed: failed.into_owned() }
             }
         };
-        (action, Claims::default())
+        (action, Claims::default(), None)
     }
 }
 
-pub(super) fn signed_bytes(action: &OwnAction, claims: &Claims) -> Vec<u8> {
-    to_bytes(&("coterie: a member's own wish", Action::of(action, claims)))
+pub(super) fn signed_bytes(
+    action: &OwnAction,
+    claims: &Claims,
+    participants: Option<&Participants>,
+) -> Vec<u8> {
+    to_bytes(&("coterie: a member's own wish", Action::of(action, claims, participants)))
 }
 
 impl Serialize for OwnRequest {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Request { action: Action::of(&self.action, &self.claims), proof: Borrowed(&self.proof) }
-            .serialize(serializer)
+        Request {
+            action: Action::of(&self.action, &self.claims, self.participants.as_deref()),
+            proof: Borrowed(&self.proof),
+        }
+        .serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for OwnRequest {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let Request { action, proof } = Request::deserialize(deserializer)?;
-        let (action, claims) = action.into_parts();
-        Ok(OwnRequest { action, claims, proof: proof.into_owned() })
+        let (action, claims, participants) = action.into_parts();
+        Ok(OwnRequest { action, claims, participants, proof: Box::new(proof.into_owned()) })
     }
 }
 
@@ -88,7 +103,7 @@ mod tests {
     use crate::{Address, Incarnation, SecretKey};
 
     #[test]
-    fn signature_covers_the_claims() {
+    fn signature_covers_the_claims_and_the_participants() {
         let (key, address) = (SecretKey::from_bytes([1; 32]), Address::new([10, 0, 0, 1].into(), 1));
         let leave = OwnAction::Leave(MemberId { address, incarnation: Incarnation(2) });
         let request = OwnRequest::with_claims(&key, leave, Claims::single(Claims::MEMBER, "why"));
@@ -98,5 +113,8 @@ mod tests {
         for claims in [Claims::default(), Claims::single(Claims::MEMBER, "other")] {
             assert!(!OwnRequest { claims, ..request.clone() }.is_signed_by(key.public().run_id(address)));
         }
+        let described = OwnRequest { participants: Some(Box::default()), ..request };
+        assert!(!described.is_signed_by(key.public().run_id(address)));
+        assert_eq!(from_bytes::<OwnRequest>(&to_bytes(&described)).unwrap(), described);
     }
 }

@@ -5,6 +5,7 @@ mod encoding;
 use serde::{Deserialize, Serialize};
 
 use super::history::Claims;
+use crate::state::program::Participants;
 use crate::state::record::RecordUpdate;
 use crate::{CampaignUpdate, Epoch, Member, MemberId, Proof, RunId, SecretKey, ServiceUpdate, Tags};
 use encoding::signed_bytes;
@@ -19,7 +20,10 @@ pub struct OwnRequest {
     pub action: OwnAction,
     /// The causes that the member states for it.
     pub claims: Claims,
-    proof: Proof,
+    /// Who does the work that the action lists, if the member serves programs.
+    pub participants: Option<Box<Participants>>,
+    /// Boxed, because the largest message sets the size of all.
+    proof: Box<Proof>,
 }
 
 /// An action that a member may request for itself.
@@ -76,7 +80,18 @@ impl OwnRequest {
 
     /// Like [`new`](Self::new), with the causes of the action.
     pub fn with_claims(key: &SecretKey, action: OwnAction, claims: Claims) -> Self {
-        OwnRequest { proof: Proof::new(key, &signed_bytes(&action, &claims)), action, claims }
+        Self::with_participants(key, action, claims, None)
+    }
+
+    /// Like [`with_claims`](Self::with_claims), with those who do the listed work.
+    pub fn with_participants(
+        key: &SecretKey,
+        action: OwnAction,
+        claims: Claims,
+        participants: Option<Box<Participants>>,
+    ) -> Self {
+        let proof = Proof::new(key, &signed_bytes(&action, &claims, participants.as_deref()));
+        OwnRequest { action, claims, participants, proof: Box::new(proof) }
     }
 
     /// Returns the requesting member.
@@ -105,6 +120,7 @@ impl OwnRequest {
 
     /// Returns whether the member with `run_id` signed the request.
     pub fn is_signed_by(&self, run_id: RunId) -> bool {
-        self.proof.signer(self.member().address, &signed_bytes(&self.action, &self.claims)) == Some(run_id)
+        let signed = signed_bytes(&self.action, &self.claims, self.participants.as_deref());
+        self.proof.signer(self.member().address, &signed) == Some(run_id)
     }
 }

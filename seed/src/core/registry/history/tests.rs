@@ -242,7 +242,7 @@ fn many_names_stay_within_the_limit_of_their_class() {
     let mut history = History::default();
     for number in 1..5_000 {
         let kind = EventKind::Leader { election: format!("{number:064}"), leader: None, former: None };
-        let event = HistoryEvent { kind, cause: EventCause::Seeds, claim: None, actor: None };
+        let event = HistoryEvent { kind, cause: EventCause::Seeds, claim: None, actor: None, program: None };
         history.push(Moment { epoch: Epoch(number), at: Timestamp::default() }, &event);
         assert!(history.logs[Class::Elections as usize].bytes <= Class::Elections.bytes_max());
     }

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::base::limits::{ELECTIONS_MAX, EMPTY_GROUP_KEPT_FOR};
+use coterie_common::base::limits::{EIGHTH_ELECTIONS_MAX, EMPTY_GROUP_KEPT_FOR};
 use coterie_common::state::record::{Record, RecordUpdate};
 use coterie_common::state::shard_group::{Candidacy, FailingCandidacies};
 use coterie_common::wire::message::{Cause, Lapse, OwnAction, Reachability, Stages};
@@ -193,10 +193,10 @@ fn election_is_stopped_only_after_its_last_candidate_has_failed() {
 #[test]
 fn oldest_stopped_elections_give_way() {
     let mut stopped = crate::core::registry::stopped_elections::StoppedElections::default();
-    for number in (0..=ELECTIONS_MAX as u64).rev() {
+    for number in (0..=EIGHTH_ELECTIONS_MAX as u64).rev() {
         stopped.insert(&format!("{number:03}"));
         stopped.finish_entry(coterie_common::Timestamp::from_micros(1_000 - number));
     }
-    assert_eq!(stopped.names().count(), ELECTIONS_MAX);
+    assert_eq!(stopped.names().count(), EIGHTH_ELECTIONS_MAX);
     assert_eq!(stopped.names().last().unwrap(), "255");
 }

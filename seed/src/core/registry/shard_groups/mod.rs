@@ -13,7 +13,7 @@ use coterie_common::state::record::{Record, Refusals, TopicChanges};
 use coterie_common::state::rendezvous::member_hash;
 use coterie_common::state::shard_group::{Candidacy, CandidateId, GroupSummary, ShardChanges, ShardTable};
 use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
-use coterie_common::wire::message::GroupFailures;
+use coterie_common::wire::message::{GroupFailures, InheritedWork};
 use coterie_common::{Epoch, EventLine, Member, MemberId, Quota, RejectReason, Rejection, Scope, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -102,14 +102,45 @@ impl ShardGroups {
     }
 
     /// Returns how the entry at `index` has changed the shards, and forgets the causes that it has noted.
-    pub(super) fn take_moves(&mut self, index: u64) -> Vec<ShardMove> {
+    pub(super) fn take_moves(
+        &mut self,
+        index: u64,
+        has_program: &dyn Fn(CandidateId) -> bool,
+    ) -> Vec<ShardMove> {
         let mut moves = std::mem::take(&mut self.ended);
-        self.groups.iter_mut().for_each(|(name, group)| group.take_moves(name, index, &mut moves));
+        self.groups
+            .iter_mut()
+            .for_each(|(name, group)| group.take_moves(name, index, has_program, &mut moves));
         moves
     }
 
     pub(super) fn owner(&self, group: &str, shard: u32) -> Option<(MemberId, u64)> {
         self.groups.get(group)?.owner(shard)
+    }
+
+    /// Gives `heir` the candidacies of `former` that are in effect. Returns whether there is one.
+    pub(super) fn inherit(&mut self, index: u64, former: MemberId, heir: MemberId) -> bool {
+        for id in self.ids_of(former) {
+            let Some(Ok(name)) = self.listed.remove(&id) else { continue };
+            let new = CandidateId { member: heir, ..id };
+            self.groups.entry(name.clone()).and_modify(|group| group.rename(index, id, new));
+            self.listed.insert(new, Ok(name));
+        }
+        self.candidacies_of(heir) > 0
+    }
+
+    pub(super) fn republish(&mut self, index: u64, id: CandidateId) {
+        if let Some(Ok(name)) = self.listed.get(&id) {
+            self.groups.entry(name.clone()).and_modify(|group| group.republish(index, id));
+        }
+    }
+
+    /// Returns the candidacies of `member` that are in effect, without their programs.
+    pub(super) fn work_of(&self, member: MemberId) -> impl Iterator<Item = InheritedWork> {
+        self.listed_by(member).filter_map(|(id, name)| {
+            let name = name.as_ref().ok()?;
+            self.groups.get(name)?.work_of(name, *id)
+        })
     }
 
     fn listed_by(
@@ -178,7 +209,13 @@ impl ShardGroups {
         group.remove(index, id, if has_failed { UpdateKind::Failed } else { UpdateKind::Ended });
         if group.candidates() == 0 && !has_failed {
             let (change, cause) = (ShardsChange::GroupEnded, Some((id.member, UpdateKind::Ended)));
-            self.ended.push(ShardMove { group: name.clone(), change, shards: Vec::new(), cause });
+            self.ended.push(ShardMove {
+                group: name.clone(),
+                change,
+                shards: Vec::new(),
+                cause,
+                candidate: None,
+            });
             self.remove_groups(index, |other, _| other == name);
         }
     }

@@ -42,6 +42,7 @@ pub(super) fn entry(entry: old::Entry) -> Result<Entry, String> {
                 wire: wire(joiner.wire),
                 tags: joiner.tags,
                 token: None,
+                heir: None,
             };
             let replaces = Incarnation(replaces);
             let admission = Subject::admission(&joiner, replaces);

@@ -145,6 +145,7 @@ pub(super) const OF_OLDER_PLANS: &[(&str, &str)] = &[
 /// All other knobs.
 pub(super) const LATER: &[&str] = &[
     "HEALTHY_PROBE_TIMEOUT",
+    "INHERITED_FOR",
     "JUROR_GRACE",
     "LAST_VOTE_MARGIN",
     "MEASURED_WITHIN",

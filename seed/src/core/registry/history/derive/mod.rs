@@ -8,7 +8,7 @@ use coterie_common::history::{
     Actor, Claims, ClusterEvent, EventCause, EventKind, HistoryEvent, MemberEvent, Moment, UpdateKind,
 };
 use coterie_common::wire::message::{Note, OwnAction, OwnRequest, SeedId};
-use coterie_common::{Epoch, Event, Incarnation, MemberId, Restriction, Timestamp, Version};
+use coterie_common::{Epoch, Event, Incarnation, MemberId, Program, Restriction, Timestamp, Version};
 
 use super::History;
 use crate::core::entry::{Applied, Body, Entry, Outcome};
@@ -44,8 +44,20 @@ struct Recorder<'a> {
 impl Recorder<'_> {
     /// Adds an event. `subjects` are the keys under which the member's claim about it can be, in order.
     fn push(&mut self, kind: EventKind, cause: EventCause, subjects: &[&str]) {
-        let (claim, actor) = (self.claim(subjects), self.actor.clone());
-        self.history.push(self.moment, &HistoryEvent { kind, cause, claim, actor });
+        self.push_work(kind, cause, subjects, None);
+    }
+
+    /// Like `push`, for an event that may concern a `program`.
+    fn push_work(
+        &mut self,
+        kind: EventKind,
+        cause: EventCause,
+        subjects: &[&str],
+        program: Option<&Program>,
+    ) {
+        let (claim, actor, program) =
+            (self.claim(subjects), self.actor.clone(), program.cloned().map(Box::new));
+        self.history.push(self.moment, &HistoryEvent { kind, cause, claim, actor, program });
     }
 
     #[inline]
@@ -67,7 +79,8 @@ impl Recorder<'_> {
         };
         // Every join comes here. `push` would copy the kind, which is large.
         let (claim, actor) = (self.claim(&[Claims::MEMBER]), self.actor.clone());
-        let event = HistoryEvent { kind: EventKind::Member(member, event), cause, claim, actor };
+        let event =
+            HistoryEvent { kind: EventKind::Member(member, event), cause, claim, actor, program: None };
         self.history.push(self.moment, &event);
     }
 }
@@ -121,7 +134,8 @@ impl Registry {
         before: Before,
         outcome: &Outcome,
     ) {
-        let (leaders, shards) = (self.elections.take_changes(), self.records.take_shard_changes(index));
+        let (leaders, shards) =
+            (self.elections.take_changes(), self.records.take_shard_changes(index, &self.programs));
         if !Rule::History.applies_at(self.version) {
             return;
         }
@@ -199,13 +213,20 @@ impl Registry {
                 (None, None) => continue,
             };
             let subjects: &[&str] = if former.is_some() { &[&election] } else { &[] };
+            let program = leader.and_then(|it| self.programs.of_campaign(it));
             let (leader, former) = (leader.map(|it| (it.member, it.token)), former.map(|it| it.member));
-            recorder.push(EventKind::Leader { election: election.clone(), leader, former }, cause, subjects);
+            recorder.push_work(
+                EventKind::Leader { election: election.clone(), leader, former },
+                cause,
+                subjects,
+                program,
+            );
         }
         for it in shards {
             let cause = it.cause.map_or(EventCause::Seeds, |(member, update)| cause_of(member, update));
             let kind = EventKind::Shards { group: it.group.clone(), change: it.change, shards: it.shards };
-            recorder.push(kind, cause, &[&it.group, Claims::MEMBER]);
+            let program = it.candidate.and_then(|id| self.programs.of_candidacy(id));
+            recorder.push_work(kind, cause, &[&it.group, Claims::MEMBER], program);
         }
     }
 
@@ -216,7 +237,7 @@ impl Registry {
         now: Timestamp,
         event: ClusterEvent,
     ) {
-        drop((self.elections.take_changes(), self.records.take_shard_changes(index)));
+        drop((self.elections.take_changes(), self.records.take_shard_changes(index, &self.programs)));
         let moment = Moment { epoch: Epoch(index), at: now };
         self.history.starts.get_or_insert(moment);
         self.history.next_actor = None;

@@ -20,7 +20,7 @@ use coterie_common::history::UpdateKind;
 use coterie_common::state::shard_group::{
     Candidacy, CandidateId, CandidateSummary, Grant, GroupSummary, ShardChanges,
 };
-use coterie_common::wire::message::GroupFailures;
+use coterie_common::wire::message::{GroupFailures, InheritedWork};
 use coterie_common::{Epoch, EventLine, MemberId, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,8 @@ use crate::core::registry::replay::Rule;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Group {
     shards: u32,
-    /// The index of the entry that created the group.
+    /// The index of the entry that created the group, or that last changed an owner without a new token. A subscriber with an
+    /// earlier epoch gets all owners again.
     created: Epoch,
     /// The index of the entry that last changed a shard.
     epoch: Epoch,
@@ -103,6 +104,12 @@ impl Candidate {
     fn shards(&self) -> impl Iterator<Item = u32> {
         self.kept.keys().chain(self.releasing.keys()).copied()
     }
+
+    /// Returns the shards with their tokens.
+    fn holdings(&self) -> impl Iterator<Item = (u32, u64)> {
+        let releasing = self.releasing.iter().map(|(shard, it)| (*shard, it.token));
+        self.kept.iter().map(|(shard, token)| (*shard, *token)).chain(releasing)
+    }
 }
 
 impl Group {
@@ -143,6 +150,23 @@ impl Group {
             }
             self.declines.replace(id, &[], |_| false);
             self.needs_plan = true;
+        }
+    }
+
+    /// Gives a candidate the ID of its member's heir. The heir is reachable and declines nothing, so the planner runs.
+    pub(super) fn rename(&mut self, index: u64, old: CandidateId, new: CandidateId) {
+        let Some(candidate) = self.candidates.remove(&old) else { return };
+        self.candidates.insert(new, candidate);
+        self.declines.replace(old, &[], |_| false);
+        self.declines.0.values_mut().filter(|it| it.home == Some(old)).for_each(|it| it.home = Some(new));
+        self.republish(index, new);
+        self.request_plan(new.member);
+    }
+
+    /// Makes every subscriber get all owners again, if the candidate `id` had a shard before the entry at `index`.
+    pub(super) fn republish(&mut self, index: u64, id: CandidateId) {
+        if self.candidates.get(&id).is_some_and(|it| it.holdings().any(|(_, token)| token < index)) {
+            (self.created, self.epoch) = (Epoch(index), Epoch(index));
         }
     }
 
@@ -252,6 +276,23 @@ impl Group {
         })
     }
 
+    /// Returns the state of the candidate `id`, without its program.
+    pub(super) fn work_of(&self, name: &str, id: CandidateId) -> Option<InheritedWork> {
+        let candidate = self.candidates.get(&id)?;
+        let mut holdings: Vec<(u32, u64)> = candidate.holdings().collect();
+        holdings.sort_unstable();
+        let (name, shards, is_withdrawing) = (name.to_owned(), self.shards, candidate.is_withdrawing);
+        Some(InheritedWork {
+            number: id.number,
+            name,
+            shards,
+            is_withdrawing,
+            holdings,
+            secret: None,
+            renewal: Duration::ZERO,
+        })
+    }
+
     pub(super) fn has(&self, id: CandidateId) -> bool {
         self.candidates.contains_key(&id)
     }
@@ -298,6 +339,7 @@ impl Group {
             shards: self.shards,
             unowned: self.unowned.len() as u32,
             candidates: candidates.collect(),
+            programs: BTreeMap::new(),
         }
     }
 

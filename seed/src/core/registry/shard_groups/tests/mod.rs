@@ -60,8 +60,8 @@ impl Log {
         assert!(Some(epoch) >= self.subscriber.0, "the epoch fell");
         if self.subscriber.0 != Some(epoch) {
             match self.store.changes("jobs", self.subscriber.0.replace(epoch)).unwrap() {
-                (None, TopicChanges::ShardGroup(all)) => self.subscriber.1 = ShardTable::new(&all),
-                (Some(_), TopicChanges::ShardGroup(changes)) => self.subscriber.1.apply(&changes),
+                (None, all) => self.subscriber.1 = ShardTable::new(all.shards().0),
+                (Some(_), changes) => self.subscriber.1.apply(changes.shards().0),
             }
         }
         assert_eq!(self.subscriber.1, self.store.table("jobs"));

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use coterie_common::Rejection;
 use coterie_common::history::Claims;
+use coterie_common::state::program::Participant;
 use coterie_integrations::{CandidateTarget, Holding, StoppedWork};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
-use crate::core::{CampaignState, LossReason};
+use crate::core::{CampaignState, LossReason, Participation};
 use crate::tokio_shell::node::{
     CampaignHandle, CandidacyHandle, CandidacyState, Elections, Handle, ShardHandle, ShardState,
 };
@@ -96,45 +97,58 @@ pub(super) enum Change {
 /// The handles of one candidate. Dropping them lets the successors start.
 #[derive(Debug)]
 pub(super) enum Source {
-    Election(Campaign),
+    Election(Box<Campaign>),
     ShardGroup(Candidacy),
 }
 
 impl Source {
-    /// Starts the campaign or the candidacy. Fails if the seeds reject it at once.
-    pub(super) async fn start(peer: &Handle, target: CandidateTarget) -> Result<Self, Rejection> {
+    /// Starts the campaign or the candidacy. Fails if the seeds reject it at once, or if the program has lost the work that is
+    /// still `running`. Otherwise the result holds that work.
+    pub(super) async fn start(
+        peer: &Handle,
+        target: CandidateTarget,
+        participant: Participant,
+        running: &[Holding],
+    ) -> Result<Self, Rejection> {
+        // The core answers a claim in the step that receives it. No timeout may drop the work that it has handed back.
+        let patience = if running.is_empty() { ADMISSION_TIME_MAX } else { Duration::MAX };
+        let claimed = running.iter().map(|it| (it.shard.unwrap_or(0), it.token)).collect();
+        let program = Participation { participant: participant.clone(), running: claimed };
         match target {
             CandidateTarget::Election(name) => {
                 let elections = peer.elections().clone();
                 let is_forbidden =
                     peer.scope().await.is_some_and(|scope| scope.check_election(&name).is_err());
-                let handle = elections.campaign_handling_drain(name.clone());
-                // Only a forbidden campaign waits for the answer, because a queued one gets none.
-                if is_forbidden
+                let handle = elections.campaign_for(name.clone(), program);
+                // Any other campaign does not wait for an answer, because a queued one gets none.
+                if (is_forbidden || !running.is_empty())
                     && let Ok(CampaignState::Rejected(rejection)) =
-                        timeout(ADMISSION_TIME_MAX, handle.wait_for(|state| *state != CampaignState::Waiting))
-                            .await
+                        timeout(patience, handle.wait_for(|state| *state != CampaignState::Waiting)).await
                 {
                     return Err(rejection);
                 }
-                let handle = Some(handle);
-                Ok(Source::Election(Campaign {
+                let (handle, held) = (Some(handle), running.first().copied());
+                Ok(Source::Election(Box::new(Campaign {
                     elections,
                     name,
+                    participant,
                     handle,
-                    held: None,
+                    held,
                     is_drained: false,
                     has_failed: false,
-                }))
+                })))
             }
             CandidateTarget::ShardGroup { name, shards } => {
-                let handle = peer.candidacies().join(name, shards);
-                if let Ok(CandidacyState::Rejected(rejection)) =
-                    timeout(ADMISSION_TIME_MAX, handle.decided()).await
-                {
+                let handle = peer.candidacies().join_for(name, shards, Some(Box::new(program)));
+                if let Ok(CandidacyState::Rejected(rejection)) = timeout(patience, handle.decided()).await {
                     return Err(rejection);
                 }
-                Ok(Source::ShardGroup(Candidacy { handle, held: BTreeMap::new(), watchers: JoinSet::new() }))
+                let reclaimed = handle.take_reclaimed();
+                let mut candidacy = Candidacy { handle, held: BTreeMap::new(), watchers: JoinSet::new() };
+                reclaimed
+                    .into_iter()
+                    .for_each(|shard| _ = candidacy.watch(Arc::new(shard), ShardState::Owned));
+                Ok(Source::ShardGroup(candidacy))
             }
         }
     }
@@ -217,6 +231,7 @@ impl Source {
 pub(super) struct Campaign {
     elections: Elections,
     name: String,
+    participant: Participant,
     /// `None` from a release until the next campaign starts.
     handle: Option<CampaignHandle>,
     /// The leadership, once it is passed to the client.
@@ -244,8 +259,10 @@ impl Campaign {
 
     async fn next(&mut self) -> Change {
         loop {
-            let handle =
-                self.handle.get_or_insert_with(|| self.elections.campaign_handling_drain(self.name.clone()));
+            let handle = self.handle.get_or_insert_with(|| {
+                let program = Participation { participant: self.participant.clone(), running: Vec::new() };
+                self.elections.campaign_for(self.name.clone(), program)
+            });
             if let Some(holding) = self.held {
                 if self.is_drained {
                     handle.lost_ignoring_drain().await;

@@ -10,9 +10,10 @@ use std::time::Duration;
 use coterie_common::base::clock::time_including_suspend;
 use coterie_common::base::limits::GROUP_SHARDS_MAX;
 use coterie_common::net::platform::Process;
-use coterie_common::{EventLine, RejectReason, Rejection};
+use coterie_common::state::program::{Participant, SecretHash};
+use coterie_common::{EventLine, Program, RejectReason};
 use coterie_integrations::{
-    CandidateError, CandidateEvent, CandidateTarget, CandidateTimes, Holding, StoppedWork,
+    CandidateError, CandidateEvent, CandidateRequest, CandidateTarget, Holding, StoppedWork,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
@@ -49,16 +50,26 @@ pub(super) enum Request {
     Withdraw(Reply<()>),
 }
 
-/// Runs a candidate, whose work ends with `process` if that is given. `reply` gets its stream.
+/// Runs the candidate that `program` has requested. `reply` gets its stream.
 pub(super) async fn run(
     peer: Handle,
     slot: Slot,
     leave_delay: LeaveDelay,
-    target: CandidateTarget,
-    times: CandidateTimes,
-    process: Option<Arc<Process>>,
+    request: CandidateRequest,
+    program: Program,
     reply: Reply<mpsc::Receiver<CandidateEvent>>,
 ) {
+    let CandidateRequest { target, times, sender, ends_with_sender, mut running, .. } = request;
+    running.sort_unstable();
+    running.dedup();
+    if running.iter().any(|it| it.shard.is_none() != matches!(target, CandidateTarget::Election(_))) {
+        let detail = "list each shard with its `token` and `shard`, and a leadership with its `token` alone";
+        return drop(reply.send(Err(CandidateError::Invalid(detail.to_owned()))));
+    }
+    let refusals = slot.table.refusals.clone();
+    let warn = |cause: &str| {
+        drop(tokio::spawn(refusals.clone().warn(peer.clone(), target.clone(), cause.to_owned())));
+    };
     let log_line = |event| {
         let line = EventLine::new(event).with("candidate", slot.number);
         match &target {
@@ -67,38 +78,57 @@ pub(super) async fn run(
         }
     };
     let (started, ended) = (log_line("HTTP_CANDIDATE_STARTED"), log_line("HTTP_CANDIDATE_ENDED"));
-    let source = match Source::start(&peer, target).await {
+    let started = started.with("program", program.name.as_str()).with("ttl_ms", millis(times.ttl));
+    let participant = Participant { program, secret: SecretHash::of(&slot.id), renewal: times.renewal };
+    let source = match Source::start(&peer, target.clone(), participant, &running).await {
         Ok(source) => source,
         Err(rejection) => {
             let detail = rejection.message().to_owned();
-            let error = if rejection.reason == RejectReason::NotAllowed {
-                CandidateError::NotAllowed(detail)
-            } else {
-                CandidateError::Conflict(detail)
+            if rejection.reason == RejectReason::Limit {
+                warn(&detail);
+            }
+            let error = match rejection.reason {
+                RejectReason::NotAllowed => CandidateError::NotAllowed(detail),
+                RejectReason::Ended => CandidateError::Unknown,
+                RejectReason::NoQuorum => CandidateError::Unavailable(detail),
+                _ => CandidateError::Conflict(detail),
             };
             return drop(reply.send(Err(error)));
         }
     };
-    peer.log(started.with("ttl_ms", millis(times.ttl))).await;
+    peer.log(if running.is_empty() { started } else { started.with("reclaimed", running.len()) }).await;
     let (events, stream) = mpsc::channel(UNSENT_EVENTS_MAX);
     // If the client has gone, the stream is dropped and the candidate sees that.
     let _ = reply.send(Ok(stream));
     let now = time_including_suspend();
     let mut candidate = Candidate {
         source,
-        peer,
+        peer: peer.clone(),
         slot,
-        held: BTreeMap::new(),
+        held: running.iter().map(|holding| (*holding, false)).collect(),
         announced_lease: Duration::ZERO,
         renewals: Renewals::new(now, times),
         heartbeat_at: now,
         is_stopping: false,
         is_client_stopping: false,
         leave_delay,
-        process,
-        is_recorded: false,
+        process: sender.filter(|_| ends_with_sender),
     };
+    if !running.is_empty() {
+        candidate.renewals.record_inherited(now);
+    }
     let Err(ending) = candidate.serve(&events).await;
+    if matches!(ending, Ending::Lost(LossReason::Left | LossReason::LeaseLapsed))
+        && candidate.slot.table.is_restarting.load(Ordering::Relaxed)
+    {
+        drop(events);
+        return candidate.wait_for_client().await;
+    }
+    if let Ending::Rejected(rejection) = &ending
+        && rejection.reason == RejectReason::Limit
+    {
+        warn(rejection.message());
+    }
     let _ = events.try_send(CandidateEvent::Lost { reason: ending.reason(), detail: ending.detail() });
     drop(events);
     candidate.finish(&ending, ended).await;
@@ -123,8 +153,6 @@ struct Candidate {
     leave_delay: LeaveDelay,
     /// The process with which the client's work ends, if the client has declared that.
     process: Option<Arc<Process>>,
-    /// Whether the state directory says that the client may be working.
-    is_recorded: bool,
 }
 
 impl Candidate {
@@ -152,7 +180,7 @@ impl Candidate {
                     self.handle_stop(events, deadline)?;
                 }
                 Some(request) = self.slot.requests.recv() => self.handle_request(request)?,
-                change = self.source.next() => self.handle_change(events, change).await?,
+                change = self.source.next() => self.handle_change(events, change)?,
                 () = sleep(pause) => {}
                 () = renewed, if !self.held.is_empty() => {}
             }
@@ -198,28 +226,9 @@ impl Candidate {
         }
     }
 
-    /// Makes this peer's successor wait for the client. Call it before the client may act within a lease.
-    async fn record_work(&mut self) -> Result<(), Ending> {
-        if let Some(state_dir) = self.slot.table.state_dir.as_ref().filter(|_| !self.is_recorded) {
-            state_dir.start_work(self.slot.number, self.renewals.longest()).await.map_err(|error| {
-                let detail = format!("the peer cannot write to its state directory: {error}");
-                Ending::Rejected(Rejection::new(RejectReason::Limit, detail))
-            })?;
-            self.is_recorded = true;
-        }
-        Ok(())
-    }
-
-    /// Records that the client has stopped its work. A peer that exits before that must leave the record as it is.
-    fn record_idle(&mut self) {
-        self.is_recorded = false;
-        self.slot.table.state_dir.iter().for_each(|it| it.end_work(self.slot.number));
-    }
-
-    async fn handle_change(&mut self, events: &Events, change: Change) -> Result<(), Ending> {
+    fn handle_change(&mut self, events: &Events, change: Change) -> Result<(), Ending> {
         match change {
             Change::Granted { holdings } => {
-                self.record_work().await?;
                 // The client applies its deadline to the new tokens too. A renewal under an earlier lease may be too long
                 // for them.
                 if self.lease_end().is_none_or(|end| self.renewals.outlasts(end)) {
@@ -296,7 +305,6 @@ impl Candidate {
         }
         if self.held.is_empty() {
             self.renewals.handle_all_released();
-            self.record_idle();
         }
         Ok(())
     }
@@ -326,7 +334,6 @@ impl Candidate {
         if !is_proved {
             self.wait_for_client().await;
         }
-        self.record_idle();
     }
 
     /// Waits until the client can no longer be working.

@@ -21,13 +21,26 @@ pub(super) struct Renewals {
     expires_at: Duration,
     /// The latest end of a renewal. No successor may start before it.
     leased_until: Duration,
+    /// The same for the renewals of this peer's predecessor. The seeds wait for those even if the lease is shorter.
+    inherited_until: Duration,
     /// When the client must have released everything, and why. No renewal reaches past it.
     release_by: Option<(Duration, LossReason)>,
 }
 
 impl Renewals {
     pub(super) fn new(now: Duration, times: CandidateTimes) -> Self {
-        Renewals { times, expires_at: now + times.ttl, leased_until: Duration::ZERO, release_by: None }
+        Renewals {
+            times,
+            expires_at: now + times.ttl,
+            leased_until: Duration::ZERO,
+            inherited_until: Duration::ZERO,
+            release_by: None,
+        }
+    }
+
+    /// Records that the client may have got a renewal from this peer's predecessor before `now`.
+    pub(super) fn record_inherited(&mut self, now: Duration) {
+        self.inherited_until = now + self.times.renewal;
     }
 
     /// Records a request of the client, which shows that it does not hang.
@@ -79,7 +92,7 @@ impl Renewals {
     }
 
     pub(super) fn leased_until(&self) -> Duration {
-        self.leased_until
+        self.leased_until.max(self.inherited_until)
     }
 
     /// Returns when the heartbeat after one at `now` is due. `lease_end` limits the renewal that answers this one.
@@ -116,6 +129,14 @@ mod tests {
         assert_eq!((renewals.grant(ms(0), ms(10_000)), renewals.leased_until()), (ms(4_275), ms(4_500)));
         let resumed = renewals.next_heartbeat(ms(0), Some(ms(10_000))) + ms(8_999);
         assert_eq!(renewals.ending(resumed), None);
+    }
+
+    #[test]
+    fn successors_wait_for_an_inherited_renewal_under_a_shorter_lease() {
+        let mut renewals = Renewals::new(ms(0), CandidateTimes::DEFAULT);
+        renewals.record_inherited(ms(0));
+        assert_eq!((renewals.grant(ms(0), ms(400)), renewals.leased_until()), (ms(380), ms(4_500)));
+        assert!(!renewals.outlasts(ms(400)));
     }
 
     #[test]
