@@ -48,6 +48,8 @@ type variant struct {
 	stopTime time.Duration
 	// After the cancellation, the peer continues no other answer than the withdrawal's, or not even that one.
 	hangs, withdrawalHangs bool
+	// restarts ends a new candidate's stream without a loss. The resumed stream has the other lines.
+	restarts bool
 }
 
 // scriptedPeer counts the points of an exchange, and cancels the caller's context at one of them.
@@ -127,7 +129,13 @@ func (p *scriptedPeer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		p.send(w, r, `{"detail":"not ready"}`)
 	case strings.HasSuffix(r.URL.Path, "/candidates"):
-		for _, text := range streamLines {
+		lines := streamLines
+		if r.URL.Query().Has("resume") {
+			lines = append(lines[:1:1], lines[4:]...)
+		} else if p.restarts {
+			lines = lines[:4]
+		}
+		for _, text := range lines {
 			sleep(r.Context(), p.lineInterval)
 			p.send(w, r, text+"\n")
 		}
@@ -210,8 +218,10 @@ func TestCancelledCallReturnsAfterItsFunctionsAndTheWithdrawal(t *testing.T) {
 	var variants []variant
 	for _, interval := range []time.Duration{0, 4 * answerTime} {
 		for _, stop := range []time.Duration{0, 3 * answerTime} {
-			variants = append(variants,
-				variant{interval, stop, false, false}, variant{interval, stop, true, false}, variant{interval, stop, true, true})
+			for _, restarts := range []bool{false, true} {
+				variants = append(variants, variant{interval, stop, false, false, restarts},
+					variant{interval, stop, true, false, restarts}, variant{interval, stop, true, true, restarts})
+			}
 		}
 	}
 	for name, call := range calls {

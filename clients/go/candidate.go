@@ -25,6 +25,13 @@ const (
 
 	// A stopping program waits this long for its peer. The peer ends the work itself after the TTL.
 	withdrawalTimeout = 2 * time.Second
+
+	// These are the pauses between the attempts to resume at a restarted peer, which keeps a place without work for 1 s.
+	firstResumeDelay = 10 * time.Millisecond
+	lastResumeDelay  = 200 * time.Millisecond
+
+	// A candidate tries to resume until its deadline, or for this time if no function runs.
+	idleResumeTime = 5 * time.Second
 )
 
 var (
@@ -39,7 +46,7 @@ type line struct {
 	Shard                            int
 }
 
-// release is an item of a request for a release.
+// release names a leadership or a shard in a request.
 type release struct {
 	Token  uint64 `json:"token"`
 	Shard  *int   `json:"shard,omitempty"`
@@ -56,16 +63,17 @@ type task struct {
 	rerunAt   time.Time
 }
 
-// candidate is one stream from the peer, with the work that it holds. Only the goroutine of run changes its fields.
+// candidate is a stream from the peer, with the work that it holds. It resumes the stream after a restart of the peer.
+// Only the goroutine of run changes its fields.
 type candidate struct {
 	client    *Client
 	logger    *slog.Logger
 	do        Func
 	hasShards bool
 
-	// path is that of the candidate's other requests.
-	path     string
-	deadline deadline
+	// startPath is that of the stream, and path that of the candidate's other requests.
+	startPath, id, path string
+	deadline            deadline
 	// alive ends with the candidate, and every wait of the candidate ends with it. working also ends when the caller
 	// stops. The renewals then continue until every function has returned.
 	alive, working context.Context
@@ -76,6 +84,17 @@ type candidate struct {
 	finished chan *task
 	// After the caller's stop, the peer is asked once for no further shards. hasStopped means that it has agreed.
 	hasAskedToStop, hasStopped bool
+
+	// streams outlasts the work, because the peer counts a stream that closes before the withdrawal as a failure.
+	streams     context.Context
+	closeStream context.CancelFunc
+	readers     sync.WaitGroup
+	lines       chan line
+	// broken gets the cause when a stream ends without a loss, or cannot be opened.
+	broken chan error
+	// brokenAt is the time of that end, until the next stream has begun.
+	brokenAt    time.Time
+	resumeDelay time.Duration
 }
 
 // run returns the cause of the candidate's end. No function runs by then.
@@ -88,19 +107,13 @@ func (c *candidate) run(ctx context.Context, path string) error {
 	c.tasks, c.rerunAt, c.finished = map[int]*task{}, map[int]time.Time{}, make(chan *task)
 	defer context.AfterFunc(working, c.endIfStopped)()
 
-	// The stream outlasts the work, because the peer counts a stream that closes before the withdrawal as a failure.
-	stream, closeStream := context.WithCancel(context.WithoutCancel(ctx))
-	lines := make(chan line)
-	var reader sync.WaitGroup
-	defer reader.Wait()
-	defer closeStream()
-	reader.Add(1)
-	go func() {
-		defer reader.Done()
-		c.end(c.read(stream, path, lines))
-	}()
+	streams, closeStreams := context.WithCancel(context.WithoutCancel(ctx))
+	c.startPath, c.streams, c.lines, c.broken = path, streams, make(chan line), make(chan error, 1)
+	defer c.readers.Wait()
+	defer closeStreams()
+	c.connect(path, nil)
 
-	c.serve(lines)
+	c.serve()
 	for len(c.tasks) > 0 {
 		delete(c.tasks, (<-c.finished).shard)
 	}
@@ -120,17 +133,63 @@ func (c *candidate) endIfStopped() {
 	}
 }
 
+// connect opens a stream after the present delay, and reads it.
+func (c *candidate) connect(path string, body any) {
+	ctx, cancel := context.WithCancel(c.streams)
+	delay := c.resumeDelay
+	c.closeStream = cancel
+	c.readers.Add(1)
+	go func() {
+		defer c.readers.Done()
+		if sleep(c.alive, delay); c.alive.Err() == nil {
+			c.broken <- c.read(ctx, path, body)
+		}
+	}()
+}
+
+// resume asks the peer's successor for the work that still runs. That work continues meanwhile, until its deadline.
+func (c *candidate) resume(cause error) {
+	c.closeStream()
+	if c.brokenAt.IsZero() {
+		c.brokenAt = time.Now()
+	}
+	var rejection *Error
+	isRefused := errors.As(cause, &rejection) && rejection.Status < http.StatusInternalServerError
+	if c.id == "" {
+		c.end(cause)
+	} else if isRefused || c.deadline.isUnused() && time.Since(c.brokenAt) > idleResumeTime {
+		c.end(fmt.Errorf("%w: %w", ErrLost, cause))
+	} else {
+		running := []release{}
+		for _, it := range c.tasks {
+			running = append(running, c.describe(it))
+		}
+		if len(running) == 0 {
+			c.deadline.extend(c.deadline.clock(), 0)
+		}
+		c.resumeDelay = min(max(2*c.resumeDelay, firstResumeDelay), lastResumeDelay)
+		c.connect(c.startPath+"&resume="+c.id, running)
+	}
+}
+
+func (c *candidate) describe(work *task) release {
+	if c.hasShards {
+		return release{Token: work.token, Shard: &work.shard}
+	}
+	return release{Token: work.token}
+}
+
 // read passes the stream's lines on, and returns why it has ended.
-func (c *candidate) read(ctx context.Context, path string, lines chan<- line) error {
+func (c *candidate) read(ctx context.Context, path string, body any) error {
 	silence := time.AfterFunc(c.silenceMax(), func() { c.end(fmt.Errorf("%w: the peer is silent", ErrLost)) })
 	defer silence.Stop()
-	response, err := c.client.open(ctx, "POST", path, nil, "")
+	response, err := c.client.open(ctx, "POST", path, body, "")
 	if err != nil {
 		return err
 	}
 	// This keeps the stream open after the end of the candidate, until run has withdrawn it.
 	context.AfterFunc(ctx, func() { response.Body.Close() })
-	return fmt.Errorf("%w: %w", ErrLost, c.pass(json.NewDecoder(response.Body), silence, lines))
+	return c.pass(json.NewDecoder(response.Body), silence)
 }
 
 // silenceMax exceeds every pause of this process that the peer allows.
@@ -138,7 +197,7 @@ func (c *candidate) silenceMax() time.Duration {
 	return max(streamSilenceMax, c.client.TTL)
 }
 
-func (c *candidate) pass(decoder *json.Decoder, silence *time.Timer, lines chan<- line) error {
+func (c *candidate) pass(decoder *json.Decoder, silence *time.Timer) error {
 	for {
 		var next line
 		if err := decoder.Decode(&next); errors.Is(err, io.EOF) {
@@ -147,11 +206,12 @@ func (c *candidate) pass(decoder *json.Decoder, silence *time.Timer, lines chan<
 			return err
 		}
 		if next.Event == "lost" {
-			return fmt.Errorf("%s: %s", next.Reason, next.Detail)
+			c.end(fmt.Errorf("%w: %s: %s", ErrLost, next.Reason, next.Detail))
+			return context.Cause(c.alive)
 		}
 		silence.Stop()
 		select {
-		case lines <- next:
+		case c.lines <- next:
 			silence.Reset(c.silenceMax())
 		case <-c.alive.Done():
 			return context.Cause(c.alive)
@@ -160,15 +220,25 @@ func (c *candidate) pass(decoder *json.Decoder, silence *time.Timer, lines chan<
 }
 
 // serve returns when the candidate has ended.
-func (c *candidate) serve(lines <-chan line) {
-	for stopping := c.working.Done(); c.alive.Err() == nil; {
+func (c *candidate) serve() {
+	for stopped := c.working.Done(); c.alive.Err() == nil; {
+		stopping, finished := stopped, c.finished
+		// A restarted peer accepts no other request before it has resumed the stream.
+		if !c.brokenAt.IsZero() {
+			stopping, finished = nil, nil
+		}
 		select {
 		case <-stopping:
-			stopping = nil
+			stopped = nil
 			c.stop()
-		case next := <-lines:
+		case next := <-c.lines:
 			c.handle(next)
-		case first := <-c.finished:
+		case cause := <-c.broken:
+			stopped, c.hasAskedToStop, c.hasStopped = c.working.Done(), false, false
+			if c.alive.Err() == nil {
+				c.resume(cause)
+			}
+		case first := <-finished:
 			c.releaseFinished(first)
 		case <-c.alive.Done():
 		}
@@ -190,10 +260,17 @@ func (c *candidate) stop() bool {
 func (c *candidate) handle(next line) {
 	switch next.Event {
 	case "waiting":
-		c.path = "/v1/candidates/" + next.Candidate
+		// A resumed stream has the same ID, and other goroutines read the path by then.
+		if c.id == "" {
+			c.id, c.path = next.Candidate, "/v1/candidates/"+next.Candidate
+		}
+		c.brokenAt = time.Time{}
 		c.logger.Debug("coterie: campaigning")
 	case "heartbeat":
 		c.renew(requestTimeout)
+		if !c.deadline.hasPassed() {
+			c.resumeDelay = 0
+		}
 	case "leading":
 		// A heartbeat may wait behind thousands of these lines.
 		if c.deadline.isHalfOver() {
@@ -221,7 +298,9 @@ func (c *candidate) renew(timeout time.Duration) {
 	switch err := c.client.call(ctx, "POST", c.path+"/renew", nil, &answer); {
 	case err == nil:
 		c.deadline.extend(asked, time.Duration(answer.Milliseconds)*time.Millisecond)
-	case hasStatus(err, http.StatusNotFound) || isPermanent(err):
+	case hasStatus(err, http.StatusNotFound):
+		// The stream shows whether the work is lost, or whether the peer has restarted.
+	case isPermanent(err):
 		c.end(fmt.Errorf("%w: %w", ErrLost, err))
 	case c.alive.Err() == nil:
 		c.logger.Warn("coterie: a renewal has failed", "error", err)
@@ -286,10 +365,8 @@ func (c *candidate) releaseFinished(first *task) {
 	for next := first; next != nil; {
 		delete(c.tasks, next.shard)
 		c.rerunAt[next.shard] = next.rerunAt
-		item := release{Token: next.token, Failed: next.hasFailed}
-		if c.hasShards {
-			item.Shard = &next.shard
-		}
+		item := c.describe(next)
+		item.Failed = next.hasFailed
 		batch = append(batch, item)
 		select {
 		case next = <-c.finished:
@@ -301,7 +378,8 @@ func (c *candidate) releaseFinished(first *task) {
 	if c.working.Err() != nil && !c.stop() {
 		return
 	}
-	if err := c.client.call(c.alive, "POST", c.path+"/release", batch, nil); err != nil {
-		c.end(fmt.Errorf("%w: %w", ErrLost, err))
+	// After a failure, the next stream releases the work, because it lists only what still runs.
+	if err := c.client.call(c.alive, "POST", c.path+"/release", batch, nil); err != nil && c.alive.Err() == nil {
+		c.closeStream()
 	}
 }

@@ -47,6 +47,14 @@ type Client struct {
 	// TLS configures the connections to an https URL. The default trusts the system's certificates.
 	TLS *tls.Config
 
+	// Name identifies this program as a leader or an owner in every lookup. It has up to 63 letters, digits, '-', '_' and
+	// '.'. The default is the name of the executable with the process ID.
+	Name string
+
+	// Address is where this program accepts requests, as HOST:PORT, or as :PORT on the peer's host. Lookups return it, so
+	// that others can route a request to the leader or the owner.
+	Address string
+
 	// EndsWithProcess declares that all work ends when this process ends. After a crash, the successor then starts at
 	// once. Leave it false if a child process, or a request that another system still runs, can continue the work.
 	// It has no effect with a URL.

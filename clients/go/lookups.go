@@ -20,6 +20,16 @@ type Holder struct {
 	Name string
 	// Token is the holder's fencing token.
 	Token uint64
+	// Program is the program that does the work. It is empty if the member itself does, as with `coterie lead`.
+	Program Program
+}
+
+// Program is a program that leads an election or owns a shard through the peer on its host.
+type Program struct {
+	// Name is its [Client.Name].
+	Name string
+	// Address is its [Client.Address], or empty if it has none. Send requests for the holder there.
+	Address string
 }
 
 // Leader returns the leader of the election, or nil if it has none.

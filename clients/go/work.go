@@ -1,12 +1,16 @@
 package coterie
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/url"
 	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
 
 	"example.com/coterie.git/clients/go/internal/grant"
 )
@@ -80,13 +84,24 @@ func (c *Client) OwnShards(ctx context.Context, group string, shards int, do Fun
 
 func (c *Client) campaign(ctx context.Context, path string, hasShards bool, logger *slog.Logger, do Func) error {
 	c.connect()
+	options := url.Values{"program": {cmp.Or(c.Name, defaultName(os.Args[0], os.Getpid()))}}
+	if c.Address != "" {
+		options.Set("address", c.Address)
+	}
 	if c.TTL != 0 {
-		path += fmt.Sprintf("ttl=%dms&", c.TTL.Milliseconds())
+		options.Set("ttl", fmt.Sprint(c.TTL.Milliseconds(), "ms"))
 	}
 	if c.EndsWithProcess && c.isSocket {
-		path += fmt.Sprint("ends_with_pid=", os.Getpid())
+		options.Set("ends_with_pid", fmt.Sprint(os.Getpid()))
 	}
+	path += options.Encode()
 	return c.persist(ctx, logger, func() error {
 		return (&candidate{client: c, logger: logger, do: do, hasShards: hasShards}).run(ctx, path)
 	})
+}
+
+// defaultName returns NAME-PID, with only those characters of the executable that a name allows.
+func defaultName(executable string, pid int) string {
+	name := strings.Join(regexp.MustCompile("[A-Za-z0-9]+").FindAllString(filepath.Base(executable), -1), "-")
+	return fmt.Sprintf("%.50s-%d", cmp.Or(name, "go"), pid)
 }

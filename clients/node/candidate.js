@@ -1,4 +1,4 @@
-// One stream from the peer, with the work that it holds.
+// A stream from the peer, with the work that it holds. It resumes the stream after a restart of the peer.
 import { Deadline, readClocks, WALL_CLOCK_INTERVAL_MS } from './deadline.js';
 import { describe, isPermanent, lines, onAbort, sleep, WITHDRAWAL_TIMEOUT_MS } from './peer.js';
 
@@ -10,6 +10,13 @@ const SLOW_STOP_MS = 5_000;
 
 /** A function that gives its work up runs at most once in this time, because each release costs the seeds an entry. */
 const RERUN_INTERVAL_MS = 1_000;
+
+/** The pauses between the attempts to resume at a restarted peer, which keeps a place without work for 1 s. */
+const FIRST_RESUME_MS = 10;
+const LAST_RESUME_MS = 200;
+
+/** A candidate tries to resume until its deadline, or for this time if no function runs. */
+const IDLE_RESUME_MS = 5_000;
 
 /** The reason of a work's signal. */
 export class WorkEnded extends Error {
@@ -30,8 +37,14 @@ export class Candidate {
   #peer;
   #work;
   #log;
+  #id;
   /** The path of the candidate's other requests. */
   #path;
+  /** Closes the present stream. */
+  #stream;
+  /** When the last stream has ended, until the next has begun. A restarted peer accepts no other request before that. */
+  #brokenAt;
+  #resumeMs = 0;
   /** Aborts with the cause of the candidate's end. */
   #alive = new AbortController();
   /** What a check throws after that end. */
@@ -60,16 +73,15 @@ export class Candidate {
 
   /** Returns the cause of the candidate's end. No function runs by then. */
   async run(path, signal) {
-    // The stream outlasts the work, because the peer counts a stream that closes before the withdrawal as a failure.
-    const stream = new AbortController();
-    const reading = this.#read(path, stream.signal).catch((error) => this.#end(error));
+    const reading = this.#keepReading(path).catch((error) => this.#end(error));
     const forget = onAbort(signal, () => this.#stop());
     await new Promise((resolve) => onAbort(this.#alive.signal, resolve));
     forget();
     await this.#allReturned();
     // The candidate may have ended already.
     if (this.#path) await this.#peer.call('DELETE', this.#path, { timeoutMs: WITHDRAWAL_TIMEOUT_MS }).catch(() => {});
-    stream.abort();
+    // The peer counts a stream that closes before the withdrawal as a failure.
+    this.#stream.abort();
     await reading;
     return this.#alive.signal.reason;
   }
@@ -84,14 +96,15 @@ export class Candidate {
 
   async #stop() {
     this.#isStopping = true;
-    // A leader needs only its withdrawal.
-    if (this.#tasks.size > 0 && !this.#tasks.has(undefined)) this.#hasStopped = this.#askToStop();
+    if (this.#brokenAt === undefined) this.#hasStopped = this.#askToStop();
     this.#abortWork(new WorkEnded('stopped', 'the program stops'));
     await this.#allReturned();
     this.#end(new Error('the program stops'));
   }
 
   async #askToStop() {
+    // A leader needs only its withdrawal.
+    if (this.#tasks.size === 0 || this.#tasks.has(undefined)) return false;
     const { signal } = this.#alive;
     return this.#peer.call('POST', `${this.#path}/stop`, { signal }).then(() => true, (error) => {
       if (!signal.aborted) this.#log(`the shards will move together, when the last function has returned: ${describe(error)}`);
@@ -108,11 +121,34 @@ export class Candidate {
     this.#abortWork(this.#loss);
   }
 
-  async #read(path, signal) {
+  /** Reads the stream. After its end, it asks the peer's successor for the work that still runs, which continues until its deadline. */
+  async #keepReading(path) {
+    const { signal } = this.#alive;
+    for (let query = '', body; !signal.aborted; query = `&resume=${this.#id}`) {
+      if (query) {
+        body = [...this.#tasks.values()].map(({ token, shard }) => ({ token, shard }));
+        // The peer releases all other work.
+        this.#finished.length = 0;
+        if (body.length === 0) this.#deadline.extend(readClocks(), 0);
+      }
+      this.#stream = new AbortController();
+      const cause = await this.#read(path + query, body, this.#stream.signal).catch((error) => error);
+      if (signal.aborted) return;
+      this.#brokenAt ??= performance.now();
+      const isIdle = this.#tasks.size === 0 && performance.now() - this.#brokenAt > IDLE_RESUME_MS;
+      if (this.#id === undefined || cause?.status < 500 || isIdle) throw cause;
+      this.#stream.abort();
+      this.#resumeMs = Math.min(Math.max(2 * this.#resumeMs, FIRST_RESUME_MS), LAST_RESUME_MS);
+      // A release that is still on its way must not reach the next stream's candidate.
+      await Promise.all([sleep(this.#resumeMs, signal), this.#releasing]);
+    }
+  }
+
+  async #read(path, body, signal) {
     const onSilence = () => this.#end(new Error('the peer is silent'));
     let silence = setTimeout(onSilence, this.#silenceMaxMs);
     try {
-      const response = await this.#peer.open('POST', path, { signal });
+      const response = await this.#peer.open('POST', path, { body, signal });
       for await (const line of lines(response)) {
         clearTimeout(silence);
         if (this.#alive.signal.aborted) return;
@@ -127,7 +163,9 @@ export class Candidate {
 
   async #handle({ event, candidate, token, shard, reason, detail }) {
     if (event === 'waiting') {
-      this.#path = `/v1/candidates/${candidate}`;
+      [this.#id, this.#path, this.#brokenAt] = [candidate, `/v1/candidates/${candidate}`, undefined];
+      if (this.#isStopping) this.#hasStopped = this.#askToStop();
+      this.#scheduleRelease();
     } else if (event === 'heartbeat') {
       await this.#renew();
     } else if (event === 'leading') {
@@ -139,7 +177,7 @@ export class Candidate {
     } else if (event === 'release' && this.#tasks.get(shard)?.token === token) {
       this.#tasks.get(shard).controller.abort(new WorkEnded('released', 'the peer asks for a release'));
     } else if (event === 'lost') {
-      throw new Error(`${reason}: ${detail}`);
+      this.#end(new Error(`${reason}: ${detail}`));
     }
   }
 
@@ -149,10 +187,12 @@ export class Candidate {
     try {
       const { answer } = await this.#peer.call('POST', `${this.#path}/renew`, { signal: this.#alive.signal });
       this.#deadline.extend(asked, Number(answer.valid_ms) || 0);
+      if (answer.valid_ms > 0) this.#resumeMs = 0;
       this.#watchDeadline();
     } catch (error) {
-      if (error?.status === 404 || isPermanent(error)) throw error;
-      if (!this.#alive.signal.aborted) this.#log(`a renewal has failed: ${describe(error)}`);
+      if (isPermanent(error)) throw error;
+      // After a 404, the stream shows whether the work is lost, or whether the peer has restarted.
+      if (error?.status !== 404 && !this.#alive.signal.aborted) this.#log(`a renewal has failed: ${describe(error)}`);
     }
   }
 
@@ -223,14 +263,19 @@ export class Candidate {
 
   #release(work) {
     this.#finished.push(work);
-    this.#releasing = this.#releasing.then(() => this.#releaseFinished()).catch((error) => this.#end(error));
+    this.#scheduleRelease();
+  }
+
+  #scheduleRelease() {
+    this.#releasing = this.#releasing.then(() => this.#releaseFinished());
   }
 
   async #releaseFinished() {
     // Unless the peer knows of the stop, this candidate would get the work again. Its withdrawal releases everything.
     if (this.#isStopping && !(await this.#hasStopped)) return;
-    const body = this.#finished.splice(0);
-    if (body.length === 0 || this.#alive.signal.aborted) return;
-    await this.#peer.call('POST', `${this.#path}/release`, { body, signal: this.#alive.signal });
+    if (this.#finished.length === 0 || this.#brokenAt !== undefined || this.#alive.signal.aborted) return;
+    const { signal } = this.#alive;
+    // After a failure, the next stream releases the work, because it lists only what still runs.
+    await this.#peer.call('POST', `${this.#path}/release`, { body: this.#finished.splice(0), signal }).catch(() => signal.aborted || this.#stream.abort());
   }
 }

@@ -8,6 +8,13 @@ export interface ClientOptions {
   /** Options for the connections to an https URL. The default trusts Node's certificates. */
   tls?: { ca?: string | Uint8Array; servername?: string };
   /**
+   * Identifies this program as a leader or an owner in every lookup. It has up to 63 letters, digits, `-`, `_` and `.`. The default
+   * is the name of the script with the process ID.
+   */
+  name?: string;
+  /** Where this program accepts requests, as `HOST:PORT`, or as `:PORT` on the peer's host. Lookups return it. */
+  address?: string;
+  /**
    * Declares that all work ends when this process ends. After a crash, the successor then starts at once. Leave it false if a
    * child process, or a request that another system still runs, can continue the work. It has no effect with a URL.
    */
@@ -59,6 +66,8 @@ export interface Holder {
   name: string | null;
   /** The holder's fencing token. */
   token: number;
+  /** The program that does the work, with its `address` for requests. It is null if the member itself does, as with `coterie lead`. */
+  program: { name: string; address: string | null } | null;
 }
 
 export interface Registration {

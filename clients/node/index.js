@@ -1,4 +1,5 @@
 // A client of the HTTP API of the peer on this host. index.d.ts documents each call.
+import { parse } from 'node:path';
 import { Attachment } from './attachment.js';
 import { Candidate } from './candidate.js';
 import { Backoff, Peer, REQUEST_TIMEOUT_MS } from './peer.js';
@@ -16,7 +17,15 @@ function segment(name) {
   return encodeURIComponent(name);
 }
 
-const toHolder = (member) => (member ? { address: member.address, name: member.name, token: member.token } : null);
+const toHolder = (member) => (
+  member ? { address: member.address, name: member.name, token: member.token, program: member.program ?? null } : null
+);
+
+/** Returns NAME-PID, with only those characters of the script's name that a name allows. */
+function defaultName() {
+  const words = parse(process.argv[1] ?? '').name.match(/[A-Za-z0-9]+/g) ?? ['node'];
+  return `${words.join('-').slice(0, 50)}-${process.pid}`;
+}
 
 const toInstance = ({ address, id, host, port, instance_tags: tags, metadata, weight, member, tags: memberTags }) => (
   { address: address ?? null, id, host, port, tags, metadata, weight, member, memberTags }
@@ -25,13 +34,17 @@ const toInstance = ({ address, id, host, port, instance_tags: tags, metadata, we
 export class Client {
   #peer;
   #ttlMs;
-  #declaration;
+  /** The parameters of each candidate. */
+  #options;
   #logger;
 
-  constructor({ peer, token, tls, endsWithProcess = false, ttlMs, logger = console } = {}) {
+  constructor({ peer, token, tls, name = defaultName(), address, endsWithProcess = false, ttlMs, logger = console } = {}) {
     this.#peer = new Peer({ peer, token, tls });
     this.#ttlMs = ttlMs === undefined ? undefined : Math.round(ttlMs);
-    this.#declaration = endsWithProcess && this.#peer.isSocket ? `ends_with_pid=${process.pid}` : '';
+    this.#options = new URLSearchParams({ program: name });
+    if (address) this.#options.set('address', address);
+    if (ttlMs !== undefined) this.#options.set('ttl', `${this.#ttlMs}ms`);
+    if (endsWithProcess && this.#peer.isSocket) this.#options.set('ends_with_pid', process.pid);
     this.#logger = logger;
   }
 
@@ -108,10 +121,10 @@ export class Client {
 
   async #campaign(path, subject, work, signal) {
     if (typeof work !== 'function') throw new TypeError('the work must be a function');
-    const [log, ttl] = [this.#logFor(subject), this.#ttlMs === undefined ? '' : `ttl=${this.#ttlMs}ms&`];
+    const log = this.#logFor(subject);
     for (const backoff = new Backoff(log, signal); !signal?.aborted;) {
       const candidate = new Candidate(this.#peer, work, log, this.#ttlMs);
-      await backoff.after(await candidate.run(path + ttl + this.#declaration, signal));
+      await backoff.after(await candidate.run(path + this.#options, signal));
     }
   }
 }

@@ -77,7 +77,7 @@ class HttpCandidate(Candidate):
     def __init__(self, cluster, name, command, stores, uses_socket=False):
         socket = uses_socket and f"{next(cluster.numbers)}.sock"
         peer, self.port = cluster.start_peer(*(["--socket", socket] if socket else []))
-        self.peer, self.token = peer, cluster.token or ""
+        self.peer, self.socket, self.token = peer, socket, cluster.token or ""
         arguments = [socket or f"http://{HOST}:{self.port}", *(store.address for store in stores)]
         super().__init__(name, cluster.start(name, *command, *arguments, PEER_TOKEN=self.token))
         self.faults |= {

@@ -112,7 +112,7 @@ func run(ctx context.Context, client *coterie.Client) error {
 		if holder == nil {
 			fmt.Println("none")
 		} else {
-			fmt.Println(holder.Name, holder.Token)
+			fmt.Println(holder.Name, holder.Token, holder.Program.Name, holder.Program.Address)
 		}
 	}
 	return errors.Join(err, ownerErr)
@@ -122,7 +122,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	fmt.Println("waiting")
-	if err := run(ctx, &coterie.Client{Peer: os.Args[2], Token: os.Getenv("PEER_TOKEN"), EndsWithProcess: true}); err != nil {
+	if err := run(ctx, &coterie.Client{Peer: os.Args[2], Token: os.Getenv("PEER_TOKEN"), Address: ":8080", EndsWithProcess: true}); err != nil {
 		log.Fatal(err)
 	}
 }

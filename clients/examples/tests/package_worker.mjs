@@ -48,7 +48,8 @@ function health() {
 
 const stop = new AbortController();
 process.once('SIGTERM', () => stop.abort());
-const [client, options] = [new Client({ peer, token: process.env.PEER_TOKEN, endsWithProcess: true }), { signal: stop.signal }];
+const client = new Client({ peer, token: process.env.PEER_TOKEN, address: ':8080', endsWithProcess: true });
+const options = { signal: stop.signal };
 console.log('waiting');
 if (kind === 'leader') {
   await client.lead('writer', work, options);
@@ -62,6 +63,6 @@ if (kind === 'leader') {
   }
 } else {
   for (const holder of [await client.leader('writer'), await client.owner('writers', rest[0])]) {
-    console.log(holder ? `${holder.name} ${holder.token}` : 'none');
+    console.log(holder ? `${holder.name} ${holder.token} ${holder.program.name} ${holder.program.address}` : 'none');
   }
 }

@@ -9,6 +9,7 @@ import hashlib
 import itertools
 import re
 import shutil
+import signal
 import time
 from collections import Counter
 
@@ -109,6 +110,36 @@ def test_shards_move_and_return_after_every_fault(tmp_path, installed, uses_sock
             for fault in victim.faults:
                 contest.inject(victim, fault, wait_for_balance(contest))
         wait_for_balance(contest)
+
+
+@pytest.mark.parametrize("stop", [signal.SIGQUIT, signal.SIGKILL])
+def test_rolling_restart_of_the_peers_interrupts_no_function(tmp_path, installed, stop):
+    with Cluster(tmp_path) as cluster:
+        stores, own = [Store(cluster) for _ in range(6)], Store(cluster)
+        workers = [
+            HttpCandidate(cluster, name, [*it["worker"], "shards"], stores, uses_socket=True)
+            for name, it in installed.items()
+        ]
+        for worker, it in zip(workers, installed.values(), strict=True):
+            cluster.start("leader", *it["worker"], "leader", worker.socket, own.address)
+        contest = Contest(stores, workers)
+        holders = wait_for_balance(contest)
+        wait_until("a leader", lambda: own.writes)
+        tokens = {store: store.writes[-1].token for store in [*stores, own]}
+        for worker in workers:
+            worker.process.skip_output()
+        for worker in workers * 3:
+            worker.peer.child.send_signal(stop)
+            worker.peer.child.wait(60)
+            worker.peer.start()
+            wait_until("both claims", lambda peer=worker.peer: peer.output().count("HTTP_CANDIDATE_STARTED") == 2)
+        # No renewal of a former peer lasts that long.
+        time.sleep(5)
+        counts = {store: len(store.writes) for store in tokens}
+        wait_until("further writes", lambda: all(len(store.writes) > counts[store] for store in tokens))
+        assert wait_for_balance(contest) == holders and {store: store.writes[-1].token for store in tokens} == tokens
+        assert not any(re.search("returned|cancelled", worker.process.output()) for worker in workers)
+        own.check()
 
 
 @every_language
@@ -397,7 +428,8 @@ def test_lookups_name_the_holder(tmp_path, worker):
         wait_for("empty answers", look_up, ["none", "none"])
         clients = [cluster.start("client", *worker, kind, "peer.sock", *stores) for kind in ("leader", "shards")]
         tokens = [client.wait_for_output(r"^started 0 (\d+)")[1] for client in clients]
-        wait_for("the holders", look_up, [f"web-1 {token}" for token in tokens])
+        programs = [f"worker-{client.child.pid} {HOST}:8080" for client in clients]
+        wait_for("the holders", look_up, [f"web-1 {token} {it}" for token, it in zip(tokens, programs, strict=True)])
         assert request(port, "GET", "/v1/elections/writer").json()["leader"]["token"] == int(tokens[0])
 
 

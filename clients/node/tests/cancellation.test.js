@@ -37,9 +37,12 @@ class ScriptedPeer {
   /** True from the start of a function, or from a report, until a withdrawal arrives while none runs. */
   owesWithdrawal = false;
 
-  /** After the abort, the peer continues no request whose method is in `hanging`. */
-  constructor(abortAt, hanging) {
-    Object.assign(this, { abortAt, hanging });
+  /**
+   * After the abort, the peer continues no request whose method is in `hanging`. If it `restarts`, a new candidate's stream ends
+   * without a loss, and the resumed stream has the other lines.
+   */
+  constructor(abortAt, { hanging, restarts }) {
+    Object.assign(this, { abortAt, hanging, restarts });
   }
 
   pass() {
@@ -59,6 +62,7 @@ class ScriptedPeer {
 
   async serve(request, response) {
     let lines = request.url.includes('/candidates?') ? STREAM_LINES : [ANSWER];
+    if (this.restarts && lines === STREAM_LINES) lines = request.url.includes('resume=') ? lines.toSpliced(1, 3) : lines.slice(0, 4);
     const isAttachment = request.url.startsWith('/v1/attachments');
     if (request.method === 'DELETE') {
       this.owesWithdrawal = this.running > 0;
@@ -125,8 +129,8 @@ const CALLS = {
 };
 
 /** Returns the number of attempts that the peer has seen. */
-async function abortAt(point, hanging, call) {
-  const peer = new ScriptedPeer(point, hanging);
+async function abortAt(point, variant, call) {
+  const peer = new ScriptedPeer(point, variant);
   const server = createServer((request, response) => peer.serve(request, response)).listen(0, '127.0.0.1');
   await once(server, 'listening');
   const logger = { warn() {}, error() {} };
@@ -147,9 +151,11 @@ async function abortAt(point, hanging, call) {
 
 for (const [name, [lastPoint, call]] of Object.entries(CALLS)) {
   for (const hanging of [[], ['GET', 'POST', 'PUT'], ['GET', 'POST', 'PUT', 'DELETE']]) {
-    test(`${name} returns after its functions and the withdrawal, with hanging requests [${hanging}]`, async () => {
-      const attempts = await Promise.all(Array.from({ length: lastPoint }, (_, index) => abortAt(index + 1, hanging, call)));
-      assert.ok(attempts.at(-1) >= 3, 'the points end within the first exchange');
-    });
+    for (const restarts of ['lead', 'ownShards'].includes(name) ? [false, true] : [false]) {
+      test(`${name} returns after its functions and the withdrawal, with hanging [${hanging}] and restarts ${restarts}`, async () => {
+        const attempts = await Promise.all(Array.from({ length: lastPoint }, (_, index) => abortAt(index + 1, { hanging, restarts }, call)));
+        assert.ok(attempts.at(-1) >= 3, 'the points end within the first exchange');
+      });
+    }
   }
 }
