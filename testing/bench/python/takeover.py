@@ -29,6 +29,9 @@ CASES: dict[str, Case] = {
     "shards": cases.shards,
     "container": cases.container,
     "restart": cases.restart,
+    "member-dns": cases.member_dns,
+    "go-dns": cases.go_dns,
+    "node-dns": cases.node_dns,
     "stopped": cases.stopped,
     "dns": cases.dns,
     "stopped-dns": cases.stopped_dns,
@@ -36,7 +39,7 @@ CASES: dict[str, Case] = {
 
 # The directory of the programs that campaign with the Go and the Node package.
 WORKERS = ROOT / "clients/examples/tests"
-GO_CASES = {"go", "container"}
+GO_CASES = {"go", "go-dns", "container"}
 
 # Each round of the cases in WITHOUT_PROOF takes a whole lease.
 SLOW_ROUNDS_MAX = 5
@@ -112,7 +115,7 @@ def parse_arguments() -> argparse.Namespace:
         selected.remove("container")
     if selected & {"rust", "stopped"} and not (arguments.rust_leader and arguments.rust_leader.is_file()):
         parser.error("the cases rust and stopped need a program in --rust-leader; see docs/internals/benchmarks.md")
-    for tool, users in (("etcd", set(COMPARED_WITH_ETCD)), ("go", GO_CASES), ("node", {"node"})):
+    for tool, users in (("etcd", set(COMPARED_WITH_ETCD)), ("go", GO_CASES), ("node", {"node", "node-dns"})):
         if selected & users and not shutil.which(tool):
             parser.error(f"the case {min(selected & users)} needs {tool} on the PATH; see testing/bench/README.md")
     arguments.cases = [name for name in CASES if name in selected]

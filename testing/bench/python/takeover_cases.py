@@ -277,19 +277,45 @@ def graceful_restart(cluster: Cluster, stack: ExitStack) -> Trial:
     return restart(cluster, stack, signal.SIGTERM)
 
 
-def dns(cluster: Cluster, stack: ExitStack, fault: signal.Signals = signal.SIGKILL) -> Trial:
-    host, service = fresh("host"), fresh("web")
-    command = (cluster.programs.program, *cluster.peer_arguments(host), "--service", f"{service}:8000")
-    peer = cluster.add_member(stack, host, *command)
-    stack.callback(peer.kill)
-    cluster.resolver.wait_for(service, 8000)
+def _time_removal(cluster: Cluster, process: Process, fault: signal.Signals, service: str, port: int) -> Trial:
+    cluster.resolver.wait_for(service, port)
 
     def trial() -> float:
         began = time.monotonic()
-        peer.child.send_signal(fault)
-        return cluster.resolver.wait_for(service, 8000, is_listed=False) - began
+        process.child.send_signal(fault)
+        return cluster.resolver.wait_for(service, port, is_listed=False) - began
 
     return trial
+
+
+def dns(cluster: Cluster, stack: ExitStack, fault: signal.Signals = signal.SIGKILL, is_plain: bool = False) -> Trial:
+    """A plain member holds no lease."""
+    host, service = fresh("host"), fresh("web")
+    arguments = cluster.peer_arguments(host)
+    if is_plain:
+        arguments = arguments[: len(arguments) - len(cluster.peer_options)]
+    peer = cluster.add_member(stack, host, cluster.programs.program, *arguments, "--service", f"{service}:8000")
+    stack.callback(peer.kill)
+    return _time_removal(cluster, peer, fault, service, 8000)
+
+
+def member_dns(cluster: Cluster, stack: ExitStack) -> Trial:
+    return dns(cluster, stack, is_plain=True)
+
+
+def _client_dns(cluster: Cluster, stack: ExitStack, *worker: object) -> Trial:
+    host = fresh("host")
+    cluster.add_member(stack, host, cluster.programs.program, *cluster.peer_arguments(host))
+    process = start(cluster.programs, stack, "service", *worker, "register", cluster.socket(host), HOST)
+    return _time_removal(cluster, process, signal.SIGKILL, "web", 80)
+
+
+def go_dns(cluster: Cluster, stack: ExitStack) -> Trial:
+    return _client_dns(cluster, stack, cluster.tools.go_worker)
+
+
+def node_dns(cluster: Cluster, stack: ExitStack) -> Trial:
+    return _client_dns(cluster, stack, "node", cluster.tools.node_worker)
 
 
 def stopped_dns(cluster: Cluster, stack: ExitStack) -> Trial:

@@ -19,11 +19,15 @@ TITLES = {
     "shards": "A worker with shards",
     "container": "An application's container",
     "restart": "A restarted peer",
+    "member-dns": "A member without a lease",
+    "go-dns": "A Go service",
+    "node-dns": "A Node service",
     "stopped": "The successor of a stopped leader",
     "dns": "DNS drops a killed peer",
     "stopped-dns": "DNS drops a stopped peer",
 }
 WITHOUT_PROOF = ("stopped", "dns", "stopped-dns")
+LEAVING_DNS = ("member-dns", "go-dns", "node-dns")
 COMPARED_WITH_ETCD = ("rust", "lead", "go")
 
 # The seconds of each round, by the name of a case or of another series.
@@ -36,7 +40,7 @@ class Report:
         self.are_targets_met = True
         cases = [case for case in TITLES if case in seconds]
 
-        takeovers = [case for case in cases if case not in (*WITHOUT_PROOF, "restart")]
+        takeovers = [case for case in cases if case not in (*WITHOUT_PROOF, *LEAVING_DNS, "restart")]
         self._list("kill -9 until the successor works, ms", takeovers, seconds)
 
         if against_etcd := [case for case in cases if case in COMPARED_WITH_ETCD]:
@@ -52,6 +56,13 @@ class Report:
         if "restart" in cases:
             self._heading("Start after kill -9 until DNS, ms", "graceful restart", "ratio", "at most")
             self._compare("restart", seconds["restart"], seconds[GRACEFUL])
+
+        member, *services = LEAVING_DNS
+        self._list("kill -9 until DNS drops it, ms", [case for case in cases if case in LEAVING_DNS], seconds)
+        if compared := [case for case in services if case in cases and member in cases]:
+            self._heading("The same against a member, ms", "a member", "ratio", "at most")
+        for case in compared:
+            self._compare(case, seconds[case], seconds[member])
 
         self._list("Without a proof of the exit, ms", [case for case in cases if case in WITHOUT_PROOF], seconds)
 
