@@ -22,7 +22,7 @@ pub enum HostFault {
     Mute,
     /// Block the protocol thread; the other threads keep running
     Deadlock,
-    /// Block writes to a seed's data directory or a peer's event log
+    /// Block writes to a seed's data directory or to a peer's state directory and event log
     HungDisk,
     /// Let the process run for only 5 ms in every 100 ms
     Starve,

@@ -262,7 +262,7 @@ impl Lab {
         self.namespaces()?.give_disk(index, mib)
     }
 
-    /// Gives a host a loop-device disk of `mib` MiB, which can be frozen. It holds a seed's data or a peer's event log.
+    /// Gives a host a loop-device disk of `mib` MiB, which can be frozen. It holds a seed's data, or a peer's state and event log.
     pub fn give_real_disk(&mut self, index: usize, mib: u32) -> io::Result<()> {
         let directory = self.namespaces()?.give_real_disk(index, mib)?;
         match self.hosts[index].role {
@@ -281,7 +281,12 @@ impl Lab {
         self.namespaces()?.thaw_disk(index)
     }
 
-    /// Fills a seed's own disk.
+    /// Makes a host's own disk read-only, or writable again. The node must not run while the disk becomes read-only.
+    pub fn set_read_only(&mut self, index: usize, is_read_only: bool) -> io::Result<()> {
+        self.namespaces()?.set_read_only(index, is_read_only)
+    }
+
+    /// Fills a host's own disk.
     pub fn fill_disk(&mut self, index: usize) -> io::Result<()> {
         self.namespaces()?.fill_disk(index)
     }

@@ -120,13 +120,17 @@ impl Namespaces {
 
     pub(super) fn start(&mut self, index: usize, host: &LabHost) -> io::Result<()> {
         let record = self.record(index, host.role, host.address, host.log.clone());
-        let args = match host.role {
-            Role::Seed => &self.plan.seed_args,
-            Role::Peer => &self.plan.peer_args,
+        let mut args = match host.role {
+            Role::Seed => self.plan.seed_args.clone(),
+            Role::Peer => self.plan.peer_args.clone(),
         };
+        // A peer has this directory only with a disk of its own.
+        if host.role == Role::Peer && self.data(index).exists() {
+            args.insert(0, format!("--state-dir={}", self.data(index).join("state").display()));
+        }
         let mut program = std::process::Command::new("ip");
         program.args(["netns", "exec", &self.names[index]]).arg(&self.program);
-        self.processes[index] = Some(Command::new(program, &record, &self.files, args).spawn()?);
+        self.processes[index] = Some(Command::new(program, &record, &self.files, &args).spawn()?);
         Ok(())
     }
 
@@ -221,6 +225,11 @@ impl Namespaces {
         run("fsfreeze", &["--unfreeze", &self.data(index).display().to_string()])?;
         self.frozen.retain(|frozen| *frozen != index);
         Ok(())
+    }
+
+    pub(super) fn set_read_only(&mut self, index: usize, is_read_only: bool) -> io::Result<()> {
+        let options = if is_read_only { "remount,ro" } else { "remount,rw" };
+        run("mount", &["-o", options, &self.data(index).display().to_string()]).map(drop)
     }
 
     pub(super) fn fill_disk(&mut self, index: usize) -> io::Result<()> {

@@ -3,7 +3,7 @@
 //! Seeds and peers run in their own network namespaces, and each seed has its own disk. Clients register, leave, exit
 //! and read through any seed, while the nemesis kills, pauses, partitions and fills disks. The test records every call
 //! and answer. It then checks each address for linearizability, and the epochs across all addresses. The
-//! modules `broadcasts`, `elections`, `shards`, `mixed` and `problems` have their own clusters, faults and checks.
+//! modules `broadcasts`, `disks`, `elections`, `shards`, `mixed` and `problems` have their own clusters, faults and checks.
 //!
 //! Run `cargo test --profile optimized -p coterie-lab --features hosts --test nemesis` as root.
 //! `COTERIE_NEMESIS_SECONDS` sets the duration for each cluster (default 60).
@@ -14,6 +14,7 @@ mod broadcasts;
 mod checker;
 mod checker_tests;
 mod clients;
+mod disks;
 mod elections;
 mod faults;
 mod harness;
