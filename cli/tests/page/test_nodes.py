@@ -41,6 +41,16 @@ class NodesTest(StubbedCase):
         for path in ("members", f"members/{P1}", "services", "services/web", f"services/web/{P1}/web"):
             self.expect_view(path, f"draining: {ESCAPED}", "#view")
 
+    def test_elections_show_their_programs(self):
+        leader = {"address": P1, "incarnation": 1, "token": 7, "program": {"name": "db-7", "address": "db:5432"}}
+        queue = {"count": 1, "waiting": [P2], "candidates": [{"address": P2, "program": {"name": "db-8"}}]}
+        seeds = seed_list(ready(S1)) | {"candidates": {"cron": queue}}
+        answers = {"/v1/view": view({"name": "p1"}, {"name": "p2"}), "/v1/seeds": seeds}
+        self.visit("", answers | {"/v1/elections": {"elections": [{"election": "cron", "leader": leader}]}})
+        self.expect("#elections", "cron: db-7 on ")
+        self.expect_view("elections", "db-7 on p1 leads .* db-8 on p2")
+        self.expect_view("elections/cron", "db-7 at db:5432")
+
     def test_elections_show_the_waiting_candidates(self):
         leader = {"address": P1, "incarnation": 1, "token": 7}
         queues = {"cron": {"count": 9, "waiting": [P2]}, "solo": {"count": 0, "waiting": []}}

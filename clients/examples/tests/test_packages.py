@@ -10,6 +10,7 @@ import itertools
 import re
 import shutil
 import signal
+import sys
 import time
 from collections import Counter
 
@@ -36,6 +37,15 @@ await new Client({ peer: process.argv[2] }).ownShards('writers', 1024, async ({ 
   if (!signal.aborted) await once(signal, 'abort');
   console.log(`returned ${shard}`);
 });
+"""
+
+PYTHON_LOOKUP = """
+import pathlib, coterie
+
+with coterie.join(seeds=pathlib.Path("config.csv")) as member:
+    election, owners = member.election("writer"), member.shard_group("writers", 2).watch().current()
+    for program in election.program_of(next(filter(None, election.watch()))), owners.program_of(0):
+        print(program.name, program.address)
 """
 
 
@@ -431,6 +441,8 @@ def test_lookups_name_the_holder(tmp_path, worker):
         programs = [f"worker-{client.child.pid} {HOST}:8080" for client in clients]
         wait_for("the holders", look_up, [f"web-1 {token} {it}" for token, it in zip(tokens, programs, strict=True)])
         assert request(port, "GET", "/v1/elections/writer").json()["leader"]["token"] == int(tokens[0])
+        member = cluster.start("Python", sys.executable, "-c", PYTHON_LOOKUP, PYTHONPATH=str(ROOT / "clients/python"))
+        member.wait_for_output(re.escape("\n".join(programs)))
 
 
 @every_language

@@ -628,6 +628,18 @@ impl Peer {
 }
 
 #[test]
+fn containers_at_one_published_port_share_no_instance() {
+    let mut peer = Peer::new();
+    let mut attach = |address: [u8; 4]| {
+        let mut definition: Definition =
+            from_value(json!({"service": "web", "checks": [{"ttl": "5s"}]})).unwrap();
+        definition.network = vec![address.into()];
+        peer.table.attach(peer.now, &id("web"), definition).is_ok()
+    };
+    assert_eq!([[172, 17, 0, 2], [172, 17, 0, 2], [172, 17, 0, 3]].map(&mut attach), [true, true, false]);
+}
+
+#[test]
 fn hung_process_leaves_a_shared_instance_healthy_and_a_crash_is_listed_for_ten_minutes() {
     let mut peer = Peer::new();
     let (hung, working) = (peer.attach("v1"), peer.attach("v1"));
