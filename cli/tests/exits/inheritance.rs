@@ -11,7 +11,7 @@ use super::state_dir::{crash, option, restart, wait_for_statement};
 use super::{add_peer, explain, form, set_options};
 use crate::common::candidate::Candidate;
 use crate::common::http::{http_address, http_request, json};
-use crate::common::{TestCluster, wait_until};
+use crate::common::{ClusterLogs, TestCluster, wait_until};
 
 const ELECTION: &str = "/v1/elections/jobs/candidates?ttl=60s&program=worker";
 const GROUP: &str = "/v1/shard-groups/jobs/candidates?shards=2&ttl=60s&program=worker";
@@ -109,7 +109,8 @@ fn successor_inherits_in_a_secure_cluster_and_a_grant_writes_nothing() {
     let leader = leader.resume(http_address(&cluster, peer), ELECTION, &led).unwrap();
     wait_until("a renewal", || !leader.renew().unwrap().is_zero());
     let history = explain(&cluster, &["--since", "1h"]);
-    assert!(history.contains("(program worker)"), "{history}");
+    assert!(history.contains("(program worker)") && history.contains("proved by its successor"), "{history}");
+    cluster.wait_for_all("EXIT_PROVED", &cluster.seeds());
 }
 
 #[test]

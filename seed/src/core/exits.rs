@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::wire::message::{ExitReport, Witness};
+use coterie_common::wire::message::{ExitReport, Joiner, Witness};
 use coterie_common::{Extensions, Instant, MemberId};
 
 use crate::core::entry::Body;
@@ -32,9 +32,7 @@ impl Exits {
         let witness = |member| Some((member, self.get(member)?.witness));
         match body {
             Body::Deaths(records) => records.iter().filter_map(|record| witness(record.dead)).collect(),
-            Body::Join { joiner, .. } if let Some(heir) = &joiner.heir => {
-                [(heir.bequest.member, Witness::Successor(joiner.address))].into()
-            }
+            Body::Join { joiner, .. } if let Some(exit) = proved_exit(joiner) => [exit].into(),
             Body::Join { joiner, replaces, .. } => {
                 witness(MemberId { address: joiner.address, incarnation: *replaces }).into_iter().collect()
             }
@@ -49,4 +47,9 @@ impl Exits {
     pub(crate) fn expire(&mut self, now: Instant) {
         self.0.retain(|_, (_, expires)| now < *expires);
     }
+}
+
+/// Returns the predecessor whose bequest `joiner` presents, and the joiner as the witness of that exit.
+pub(crate) fn proved_exit(joiner: &Joiner) -> Option<(MemberId, Witness)> {
+    Some((joiner.heir.as_ref()?.bequest.member, Witness::Successor(joiner.address)))
 }

@@ -67,11 +67,15 @@ impl Seed {
         let (member, witness) = (report.statement.member, report.witness);
         // The report is useless after a lease. The limit keeps a false one from weakening the member's later leases.
         if self.cx.exits.insert(report.clone(), self.cx.now + self.longest_lease()) {
-            self.cx.count(Counter::ExitsProved);
-            let line = EventLine::new("EXIT_PROVED").with("peer", member.address);
-            self.cx.log(line.with("incarnation", member.incarnation).show("witness", witness));
+            self.log_exit(member, witness);
             self.remove_exited(member, witness);
         }
+    }
+
+    pub(super) fn log_exit(&mut self, member: MemberId, witness: Witness) {
+        self.cx.count(Counter::ExitsProved);
+        let line = EventLine::new("EXIT_PROVED").with("peer", member.address);
+        self.cx.log(line.with("incarnation", member.incarnation).show("witness", witness));
     }
 
     /// Proposes the reported bequest of `member`, if this seed leads.

@@ -7,6 +7,7 @@ use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::{Commit, Payload};
 use crate::core::entry::{Applied, Body, DeathRecord, Entry};
+use crate::core::exits::proved_exit;
 use crate::core::registry::Registry;
 
 use super::seed_set::secured_line;
@@ -89,6 +90,11 @@ impl Seed {
                     if self.leader.deaths.limiter.record_join(self.cx.now, joiner.address, members) {
                         self.cx.count(Counter::MembersBackAfterSilence);
                     }
+                }
+                if let (Applied::Joined(_), Some((member, witness))) = (&outcome.applied, proved_exit(joiner))
+                    && self.leadership.is_new_entry(index)
+                {
+                    self.log_exit(member, witness);
                 }
                 self.handle_registration_applied(*ballot, index, &outcome.applied);
             }
