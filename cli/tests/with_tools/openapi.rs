@@ -23,7 +23,10 @@ fn responses_match_openapi_document() {
     // The subjects of the history exclude each other, which a schema of query parameters cannot express.
     let history = "[[operations]]\ninclude-path = \"/v1/history\"\n\
                    checks.positive_data_acceptance.expected-statuses = [\"200\", \"400\"]\n";
-    std::fs::write(options.path(), [parameters, history].concat()).unwrap();
+    // Nor can it express that a candidate's body needs `resume`.
+    let candidates = history.replace("path = \"/v1/history\"", "path-regex = \"/candidates$\"");
+    let candidates = candidates.replace("\"400\"", "\"400\", \"403\", \"404\", \"409\", \"503\"");
+    std::fs::write(options.path(), [parameters, history, &candidates].concat()).unwrap();
     let peer = http_address(&cluster, 1);
     for at in [http_address(&cluster, 0), peer] {
         wait_until("both members", || member_count(at) == 2);
