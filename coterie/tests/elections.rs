@@ -8,7 +8,7 @@ use std::time::Duration;
 use coterie::testing::TestCluster;
 use coterie::{Error, Leader, Leadership, LocalMember, LossReason};
 use coterie_common::base::clock::time_including_suspend;
-use coterie_common::base::limits::{CAMPAIGNS_PER_MEMBER_MAX, ELECTION_NAME_BYTES_MAX, ELECTIONS_MAX};
+use coterie_common::base::limits::{CAMPAIGNS_PER_MEMBER_MAX, ELECTION_NAME_BYTES_MAX};
 use coterie_test_support::{DEADLINE, with_deadline};
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
@@ -317,29 +317,21 @@ async fn invalid_name_is_a_usage_error() {
     assert!(win(member.election(longest).campaign()).await.is_leader());
 }
 
+/// The seed's script `elections_are_limited` has the limit of the cluster.
 #[tokio::test(flavor = "multi_thread")]
-async fn campaigns_and_elections_are_limited() {
-    let cluster = TestCluster::start(1).await.unwrap();
-    let [extra, members @ ..]: [_; ELECTIONS_MAX / CAMPAIGNS_PER_MEMBER_MAX + 1] = join(&cluster).await;
-    let campaign = |number: usize| {
-        win(members[number / CAMPAIGNS_PER_MEMBER_MAX].election(format!("e{number}")).campaign())
-    };
-    let mut leaderships = Vec::new();
-    for first in (0..ELECTIONS_MAX).step_by(256) {
-        leaderships.extend(join_all((first..first + 256).map(campaign)).await);
+async fn campaigns_of_a_member_are_limited() {
+    let cluster = TestCluster::start_with_leases(1, Duration::from_secs(60)).await.unwrap();
+    let [leader, member] = join(&cluster).await;
+    let leadership = lead(&leader).await;
+    let mut waiting: Vec<Campaign> = Vec::new();
+    for _ in 0..CAMPAIGNS_PER_MEMBER_MAX {
+        waiting.push(Box::pin(member.election(JOBS).campaign()));
+        assert_waits(waiting.last_mut().unwrap());
     }
-    for (member, name, cause) in [(&members[0], "e0", "2048 campaigns"), (&extra, "new", "4096 elections")] {
-        let error = with_deadline("the rejection", member.election(name).campaign()).await.unwrap_err();
-        assert!(matches!(&error, Error::Limit(text) if text.contains(cause)), "{error:?}");
-    }
-    assert!(leaderships.iter().all(Leadership::is_leader));
-    leaderships.remove(0).resign().await.unwrap();
-    let new = win(extra.election("new").campaign()).await;
-    // A full cluster still accepts a candidate for an existing election.
-    let mut next: Campaign = Box::pin(members[0].election("new").campaign());
-    assert_waits(&mut next);
-    new.resign().await.unwrap();
-    assert!(win(next).await.is_leader());
+    let error = with_deadline("the rejection", member.election("new").campaign()).await.unwrap_err();
+    assert!(matches!(&error, Error::Limit(text) if text.contains("2048 campaigns")), "{error:?}");
+    leadership.resign().await.unwrap();
+    assert!(win(waiting.remove(0)).await.is_leader());
 }
 
 /// Runs a future on this thread, without Tokio.

@@ -1,7 +1,9 @@
 //! `coterie lead` with `coterie drain`, a health check, a kill mode and a monitoring port.
 
 use std::fs::File;
+use std::time::Duration;
 
+use coterie_common::base::clock::time_including_suspend;
 use rustix::process::Signal;
 
 use super::{Wrapper, form, operate};
@@ -180,8 +182,17 @@ fn workers_that_outlive_the_command_end_with_the_lease_or_a_second_interrupt() {
         (wrapper, run)
     };
     let (mut wrapper, run) = stop(&cluster);
-    wrapper.signal(Signal::INT);
-    assert!(wrapper.status() == Some(143) && run.is_dead());
+    // The wrapper forwards an interrupt until its supervisor has reported the command's exit.
+    let mut next_at = Duration::ZERO;
+    wait_until("the workers to be killed", || {
+        let (is_dead, now) = (run.is_dead(), time_including_suspend());
+        if !is_dead && now >= next_at {
+            wrapper.signal(Signal::INT);
+            next_at = now + Duration::from_secs(2);
+        }
+        is_dead
+    });
+    assert_eq!(wrapper.status(), Some(143));
 
     let (wrapper, run) = stop(&cluster);
     cluster.kill(0);
