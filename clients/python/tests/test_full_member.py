@@ -173,11 +173,17 @@ class ArgumentTest(ClusterTest):
                 self.join(lease=value)
 
     def test_campaigns_are_limited(self):
+        limit = 32 if IS_LAST_RELEASE else 2048
+
         async def exceed():
             async with await coterie.aio.join(seeds=self.nodes.seeds, timeout=DEADLINE) as member:
-                await asyncio.gather(*(member.election(f"e{n}").campaign(DEADLINE) for n in range(32)))
-                with self.assertRaisesRegex(coterie.RejectedError, "maximum of 32 campaigns"):
-                    await member.election("another").campaign(DEADLINE)
+                election = member.election("crowded")
+                campaigns = [asyncio.ensure_future(election.campaign()) for _ in range(limit + 1)]
+                done, _ = await asyncio.wait(campaigns, timeout=DEADLINE, return_when=asyncio.FIRST_EXCEPTION)
+            await asyncio.gather(*campaigns, return_exceptions=True)
+            [error] = filter(None, (it.exception() for it in done))
+            self.assertIsInstance(error, coterie.RejectedError)
+            self.assertIn(f"maximum of {limit} campaigns", str(error))
 
         asyncio.run(exceed())
 

@@ -144,6 +144,7 @@ def calls_of(member, election, leadership, read):
         "broadcast": ("hello",),
         "deregister": ("web",),
         "election": ("other",),
+        "program_of": (coterie.Leader(member.id(), leadership.token),),
         "register": (coterie.ServiceInstance("web", 80),),
         "renew": (0,),
         "set_draining": (True,),
