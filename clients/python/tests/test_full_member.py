@@ -172,18 +172,12 @@ class ArgumentTest(ClusterTest):
             with self.subTest(value), self.assertRaisesRegex(ValueError, "lease"):
                 self.join(lease=value)
 
-    def test_campaigns_are_limited(self):
-        limit = 32 if IS_LAST_RELEASE else 2048
-
+    def test_limit_raises_an_error(self):
         async def exceed():
             async with await coterie.aio.join(seeds=self.nodes.seeds, timeout=DEADLINE) as member:
-                election = member.election("crowded")
-                campaigns = [asyncio.ensure_future(election.campaign()) for _ in range(limit + 1)]
-                done, _ = await asyncio.wait(campaigns, timeout=DEADLINE, return_when=asyncio.FIRST_EXCEPTION)
-            await asyncio.gather(*campaigns, return_exceptions=True)
-            [error] = filter(None, (it.exception() for it in done))
-            self.assertIsInstance(error, coterie.RejectedError)
-            self.assertIn(f"maximum of {limit} campaigns", str(error))
+                watches = [await member.shard_group(f"g{n}", 1).watch(DEADLINE) for n in range(224)]
+                with self.assertRaisesRegex(coterie.RejectedError, str(len(watches))):
+                    await member.shard_group("another", 1).watch(DEADLINE)
 
         asyncio.run(exceed())
 
