@@ -83,7 +83,7 @@ pub struct Participant {
     pub renewal: Duration,
 }
 
-/// A peer's statement about who does the work that an update lists. Send it only at cluster version 9 or later.
+/// The program behind each campaign or candidacy that an update lists. Send it only at cluster version 9 or later.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Participants {
     /// The participant of each campaign or candidacy, by its number. `None` stands for the peer's own process. The first

@@ -32,7 +32,7 @@ impl Peer {
         self.send_work(seeds, attempt, action, claims, None);
     }
 
-    /// Like `send_own_request`, with those who do the work that `action` lists.
+    /// Like `send_own_request`, with the participants of the work that `action` lists.
     pub(super) fn send_work(
         &mut self,
         seeds: &[SeedSlot],

@@ -68,7 +68,7 @@ impl Peer {
         })
     }
 
-    /// Returns the statement about who does the work of an update, if the seeds need one.
+    /// Returns the participants for an update, if the seeds need them.
     pub(super) fn participants(&self, list: impl FnOnce(&Self) -> Participants) -> Option<Box<Participants>> {
         let has_outlasted_predecessors = self.succession.has_outlasted_predecessors();
         self.describes_work().then(|| Box::new(Participants { has_outlasted_predecessors, ..list(self) }))

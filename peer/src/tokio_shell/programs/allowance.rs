@@ -1,4 +1,4 @@
-//! Tells programs apart: the name that each gets, and the limit that keeps one from taking every place of its peer.
+//! Identifies the program behind a request: its name, and the account against which the peer counts its candidates.
 
 use std::net::SocketAddr;
 

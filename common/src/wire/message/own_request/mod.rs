@@ -20,7 +20,7 @@ pub struct OwnRequest {
     pub action: OwnAction,
     /// The causes that the member states for it.
     pub claims: Claims,
-    /// Who does the work that the action lists, if the member serves programs.
+    /// The participants of the work that the action lists, if the member serves programs.
     pub participants: Option<Box<Participants>>,
     /// Boxed, because the largest message sets the size of all.
     proof: Box<Proof>,
@@ -83,7 +83,7 @@ impl OwnRequest {
         Self::with_participants(key, action, claims, None)
     }
 
-    /// Like [`with_claims`](Self::with_claims), with those who do the listed work.
+    /// Like [`with_claims`](Self::with_claims), with the participants of the listed work.
     pub fn with_participants(
         key: &SecretKey,
         action: OwnAction,
